@@ -1,1 +1,5 @@
-"""Keys over PKCS#11: list, make, use, move, check and rotate them."""
+"""Lists, creates, uses, copies, checks and rotates the keys of a cluster or PKCS#11 token.
+
+The files in this folder are the services. `commands` has the `key` and `token` commands that call them, `rules` the
+decisions that need no I/O, and `io` the file formats.
+"""

@@ -1,4 +1,9 @@
-"""Logs an admin in through a client host, with password and MFA key, and collects approvals in that session."""
+"""Logs an HSM admin in with cloudhsm-cli on a client host, for the steps of a plan that only an admin may run.
+
+The code that manages users, quorums and trusted keys passes an `AdminAccess`, which names the cluster, the client host,
+the admin and the admin's key. This file supplies the password and the MFA signature, and collects quorum approvals in
+the same session. The *place* of a key is its file path or PKCS#11 URI. A *bundle* is the file that approvers sign.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +37,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 Act = Callable[["CliSession", Approval | None], None]
+"""The work to do in an admin's session. It gets the session, and the quorum approval if there is one."""
 
 
 class Admins(Service):
@@ -46,19 +52,21 @@ class Admins(Service):
         *,
         password: Secret | None = None,
     ) -> Generator[str, None, None]:
-        """Run `act` as the step's admin; yields progress messages. Without a service no approval is needed.
+        """Log in as the admin of `step`, collect approvals and call `act`; yield progress messages.
 
-        With `password` the admin logs in with that instead of its stored one.
+        Raises Denied if the login is refused, or approvals are needed and no bundle file is given.
 
-        Raises:
-            Denied: the login is refused, or approvals are needed and no bundle file is given.
-            Unreachable: no answer or no approval in time. An interrupted change may have happened.
+        Raises Unreachable if no answer or no approval arrives in time. An interrupted change may have happened.
+
+        Args:
+            service: The quorum service that the action belongs to. None means that no approval is needed.
+            password: A password to log in with instead of the admin's stored one.
         """
         access = AdminAccess.of(step.inputs)
         login = Login(access.admin, password or self.password(access))
         with self.connection.console.open(access.cluster_id, access.host) as console:
             yield f"logging in as {login.user} on {console.host}"
-            with self._session(console, access, login, role) as session:
+            with self._open_session(console, access, login, role) as session:
                 approval = None
                 if service is not None:
                     request = ApprovalRequest(
@@ -83,12 +91,12 @@ class Admins(Service):
         login = Login(access.admin, self.password(access))
         with (
             self.connection.console.open(access.cluster_id, access.host) as console,
-            self._session(console, access, login, role) as session,
+            self._open_session(console, access, login, role) as session,
         ):
             yield console, session
 
     def secrets(self, step: Step, _: Operation, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
-        """Return what the step's admin may have to type to log in."""
+        """Return the secrets that the operator may have to type so that the admin of `step` can log in."""
         return self.login_secrets(AdminAccess.of(step.inputs), role)
 
     def login_secrets(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
@@ -105,7 +113,7 @@ class Admins(Service):
             yield StepSecret(read=partial(self.password, access), test=log_in)
 
     def key_secret(self, place: str) -> StepSecret:
-        """Return the passphrase or PIN of a key for MFA or approvals."""
+        """Return the request for the passphrase or PIN that opens a key for MFA or approvals."""
         return StepSecret(read=partial(self.signing_key, place))
 
     def signing_key(self, place: str) -> SigningKey:
@@ -122,7 +130,10 @@ class Admins(Service):
         return self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
 
     def read_credentials(self, access: AdminAccess) -> None:
-        """Read or ask for what the admin logs in with; a change that lacks it must not save a new password first."""
+        """Read or prompt for the admin's password and MFA key.
+
+        Call this before a change saves a new password, so that missing credentials stop the change first.
+        """
         self.password(access)
         if access.admin_key:
             self._read_mfa_key(access)
@@ -130,7 +141,14 @@ class Admins(Service):
     def login_obstacles(
         self, access: AdminAccess, users: Sequence[HsmUser], role: Role = Role.ADMIN
     ) -> tuple[Precondition, ...]:
-        """Return what would make the login fail, as far as that is known without a password; empty if nothing would."""
+        """Return a precondition that says why the admin's login would fail; empty if no reason is known.
+
+        No password is used. An MFA key that differs from the last registered one gives an unknown result, not a
+        failure.
+
+        Args:
+            users: The users of the cluster, as cloudhsm-cli lists them.
+        """
         name = access.admin.lower()
         obstacle = Precondition(what=f"{name} can log in", problem=f"{name} cannot log in", holds=False)
         try:
@@ -173,7 +191,7 @@ class Admins(Service):
         return fingerprint(public_key)
 
     def default_access(self, cluster_id: str, host: str = "", admin: str = ADMIN_NAME) -> AdminAccess:
-        """Return the access of a command without --admin-key: with the key that the context names, if any."""
+        """Return the login details for a command without --admin-key, using the context's key if it has one."""
         admin_key = self.connection.context_of(cluster_id).admin_keys.get(admin.lower(), "")
         return AdminAccess(cluster_id=cluster_id, host=host, admin=admin, admin_key=admin_key)
 
@@ -191,13 +209,16 @@ class Admins(Service):
             self.mfa_key(access, console)
 
     def mfa_key(self, access: AdminAccess, console: CliConsole) -> SigningKey | None:
-        """Open the admin's key if the login needs it. An approver without MFA has a key too, but logs in without it."""
+        """Open the admin's key if the login needs MFA; otherwise return None.
+
+        An admin without MFA may have a key for approvals, but logs in without it.
+        """
         if access.admin_key and find(console.users(), access.admin).mfa:
             return self.signing_key(access.admin_key)
         return None
 
     @contextmanager
-    def _session(self, console: CliConsole, access: AdminAccess, login: Login, role: Role) -> Iterator[CliSession]:
+    def _open_session(self, console: CliConsole, access: AdminAccess, login: Login, role: Role) -> Iterator[CliSession]:
         """Log in, and say how to name the key if MFA is required."""
         try:
             with console.login(login, role, self.mfa_key(access, console)) as session:

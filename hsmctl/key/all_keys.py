@@ -1,7 +1,9 @@
-"""The keys of every crypto user of a cluster, in the form in which a token lists them.
+"""Lists the keys of all crypto users of a cluster, for commands such as `key lint` and `key inventory`.
 
-The token's own user lists its objects through PKCS#11, which also shows certificates. cloudhsm-cli adds their owners,
-and the keys of the other users.
+A PKCS#11 login sees only the keys that its crypto user owns or that are shared with it, plus certificates. This file
+takes that listing and merges in the *reports* of cloudhsm-cli, which add each key's owner and the keys of the other
+users. The result is an `AllKeys`, whose `scope` says whose keys were seen. A *replica* is an HSM or token whose keys
+can be read separately.
 """
 
 from __future__ import annotations
@@ -35,17 +37,21 @@ from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Inventory, Replica
 
 _CLOSING_SECONDS = 0.5
-"""The time after its deadline in which a listing hands over what it has."""
+"""Extra seconds after the deadline in which a listing can still return its partial result."""
 
 
 class AllKeyListings(Service):
     """Lists keys for the commands that judge or record them. No key is used."""
 
     def list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
-        """List the keys of every crypto user whose password is stored; only those of a replica's chosen `user`.
+        """List the keys of every crypto user whose password is stored.
 
-        Raises:
-            HsmctlError: no user's keys could be listed.
+        If a replica names a `user`, only the keys of that user are listed.
+
+        Raises HsmctlError if no user's keys could be listed.
+
+        Args:
+            may_prompt: Whether the operator may be asked for passwords that are not stored.
         """
         with self.use(Keys).one_console(replicas):
             return self._list(replicas, seconds=seconds, may_prompt=may_prompt)
@@ -55,7 +61,7 @@ class AllKeyListings(Service):
             listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
             if not listing.replica.cluster_id:
                 return visible_keys(listing)
-            return self._with_other_users(listing, self.clock.monotonic() + seconds, may_prompt=may_prompt)
+            return self._add_other_users_keys(listing, self.clock.monotonic() + seconds, may_prompt=may_prompt)
         first = replicas[0]
         if may_prompt and not first.user and self.connection.host_names(first.cluster_id):
             self.use(KeyListings).ask_passwords(first.cluster_id)
@@ -67,15 +73,15 @@ class AllKeyListings(Service):
         except Interrupted:
             raise
         except (Conflict, Denied, NoLibrary, UsageError) as error:
-            all_keys = self._without_token(first, error, deadline, may_prompt=may_prompt)
+            all_keys = self._list_without_token(first, error, deadline, may_prompt=may_prompt)
         else:
-            all_keys = self._with_other_users(listing, deadline, may_prompt=may_prompt)
+            all_keys = self._add_other_users_keys(listing, deadline, may_prompt=may_prompt)
         if all_keys.scope is None or not all_keys.scope.missing:
             return all_keys
         return replace(all_keys, section=self.use(PasswordPlaces).section(all_keys.replica.cluster_id))
 
     def _read_password(self, replica: Replica, *, may_prompt: bool) -> None:
-        """Read the password of the token's own user, before the time limit starts."""
+        """Read the password of the user who logs in to the token, before the time limit starts."""
         if not may_prompt and not is_stored(self.connection.login_entry(replica).password):
             why = "the crypto user's password is not stored"
             raise Conflict(
@@ -83,17 +89,22 @@ class AllKeyListings(Service):
             )
         self.connection.login(replica)
 
-    def _with_other_users(self, listing: Listing, deadline: float, *, may_prompt: bool) -> AllKeys:
-        """Add what cloudhsm-cli lists. If it cannot be asked, the cluster's other users are unknown."""
+    def _add_other_users_keys(self, listing: Listing, deadline: float, *, may_prompt: bool) -> AllKeys:
+        """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown."""
         try:
             reported = self._list_through_cli(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:
             counted_keys = self.count(listing).beside(listing.inventory.key_count)
-            return replace(visible_keys(listing, counted_keys), reports=_not_reported(error))
+            return replace(visible_keys(listing, counted_keys), reports=_missing_reports_doubt(error))
         return with_reported_keys(listing, reported)
 
-    def _without_token(self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool) -> AllKeys:
-        """Return the keys that cloudhsm-cli lists alone; raises the token's `error` if it lists nobody's."""
+    def _list_without_token(
+        self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool
+    ) -> AllKeys:
+        """List the keys with cloudhsm-cli alone, after the PKCS#11 listing has failed with `error`.
+
+        That error is raised again if cloudhsm-cli cannot list the keys of any user either.
+        """
         reported = ClusterKeyListing()
         with suppress(HsmctlError):
             reported = self._list_through_cli(replica, deadline, may_prompt=may_prompt, has_login=False)
@@ -112,7 +123,11 @@ class AllKeyListings(Service):
     def _list_through_cli(
         self, replica: Replica, deadline: float, *, may_prompt: bool, has_login: bool
     ) -> ClusterKeyListing:
-        """Return the listing of cloudhsm-cli; the token's own user is first if it `has_login`."""
+        """List the keys with cloudhsm-cli on a client host.
+
+        Args:
+            has_login: The token's user has logged in successfully; its keys are then listed first.
+        """
         if not self.connection.host_names(replica.cluster_id):
             raise Conflict("no client host", "only cloudhsm-cli lists users, sharing and quorum values", ADD_CLIENT)
         list_keys = partial(
@@ -126,7 +141,10 @@ class AllKeyListings(Service):
         return within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
 
     def count(self, listing: Listing) -> KeyCount:
-        """Return AWS's count, if the token has told none and the context reaches AWS."""
+        """Return the cluster's key count from AWS, if the token reported no total.
+
+        The result is empty if the token has a total, the context has no AWS access, or AWS cannot be read.
+        """
         if listing.inventory.total is None and not has_only_tokens(self.context):
             with suppress(HsmctlError):
                 return self.use(KeyListings).count(self._cluster(listing.replica))
@@ -137,7 +155,11 @@ class AllKeyListings(Service):
 
 
 def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
-    """Return the keys of a token's own user, where nothing is known of other users."""
+    """Wrap the PKCS#11 listing of one user as `AllKeys`, when nothing is known about other users.
+
+    Args:
+        counted_keys: The number of keys in the whole cluster according to AWS; None if unknown.
+    """
     inventory = listing.inventory
     if not listing.replica.cluster_id and not is_cloudhsm(listing.replica):
         return AllKeys(replica=listing.replica, inventory=inventory)
@@ -146,12 +168,12 @@ def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
 
 
 def with_reported_keys(listing: Listing, reported: ClusterKeyListing) -> AllKeys:
-    """Join the keys of a token's own user with their owners, and with those that cloudhsm-cli lists as others."""
+    """Merge one user's PKCS#11 listing with the owners and further keys that cloudhsm-cli reports."""
     inventory = listing.inventory
     user = inventory.user.lower()
     reports: Reports | Doubt = reports_of(reported.keys)
     if not reported.listed_by and user in reported.errors:
-        reports = _not_reported(reported.errors[user])
+        reports = _missing_reports_doubt(reported.errors[user])
     joined = replace(inventory, keys=_join_listings(inventory.keys, user, reported))
     scope = token_scope(
         inventory,
@@ -164,7 +186,11 @@ def with_reported_keys(listing: Listing, reported: ClusterKeyListing) -> AllKeys
 
 
 def _join_listings(own_keys: Sequence[Key], user: str, reported: ClusterKeyListing) -> tuple[Key, ...]:
-    """Give the objects that `user` lists on the token their owners, and add the reported keys that it cannot see."""
+    """Return the token's objects with their owners, followed by the reported keys that the token lacks.
+
+    Args:
+        own_keys: The objects that `user` listed through PKCS#11.
+    """
     own_identities = {key.identity for key in own_keys}
     seen_reports = []
     other_keys = []
@@ -183,6 +209,7 @@ def _join_listings(own_keys: Sequence[Key], user: str, reported: ClusterKeyListi
 
 
 def _with_owner(key: Key, reports: Reports) -> Key:
+    """Return the key with its owner filled in, if all matching reports name the same owner."""
     owners = {report.owner for report in matching(key, reports)}
     if len(owners) == 1:
         return replace(key, owner=owners.pop())
@@ -190,7 +217,13 @@ def _with_owner(key: Key, reports: Reports) -> Key:
 
 
 def as_listed(report: ReportedKey, lister: str) -> Key:
-    """Return a reported key as its owner's token would list it. An attribute in which HSMs differ is unknown."""
+    """Convert a report of cloudhsm-cli to a `Key`, as its owner would see it through PKCS#11.
+
+    An attribute that differs between HSMs is marked as unknown.
+
+    Args:
+        lister: The user whose listing had the key. It counts as the owner if the report names none.
+    """
     key = as_key(report)
     return replace(
         key,
@@ -200,5 +233,5 @@ def as_listed(report: ReportedKey, lister: str) -> Key:
     )
 
 
-def _not_reported(error: HsmctlError) -> Doubt:
+def _missing_reports_doubt(error: HsmctlError) -> Doubt:
     return Doubt(f"only cloudhsm-cli reports sharing and quorum values: {error}", error.hint)

@@ -1,4 +1,9 @@
-"""Signs with a key that needs approvals. PKCS#11 cannot pass them, so cloudhsm-cli signs the digest."""
+"""Signs with a CloudHSM key whose use needs quorum approvals, for `key sign --bundle`.
+
+PKCS#11 cannot pass approvals, so the data is hashed locally and cloudhsm-cli signs the digest on a client host. The
+approval request is written to a *bundle* file, which the key's approvers sign. The signature is verified with the
+public key, if that is visible, before it is returned.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +34,7 @@ from hsmctl.token.token_opener import find_one
 
 
 class ApprovedSignatures(Service):
-    """Collects approvals for one signature, and makes it."""
+    """Collects the approvals for one signature and then creates the signature."""
 
     def sign(
         self,
@@ -41,26 +46,31 @@ class ApprovedSignatures(Service):
         *,
         seconds: float,
     ) -> Wait[Signature]:
-        """Sign after the approvers have signed `bundle`. `seconds` does not limit the wait for them.
+        """Wait until the approvers have signed `bundle`, then sign the data; yield progress messages.
 
-        Raises:
-            UsageError: The token is not a cluster, or the algorithm takes no approvals.
-            Conflict: The key may not sign, its quorum is unknown, or it has too few approvers.
-            DeviceError: The public key does not verify the signature.
+        Raises UsageError if the token is not a cluster, or the algorithm cannot be used with approvals.
+
+        Raises Conflict if the key may not sign, its quorum is unknown, or it has too few approvers.
+
+        Raises DeviceError if the public key does not verify the signature.
+
+        Args:
+            parts: The data to sign, in chunks.
+            seconds: The time limit for finding the key. It does not limit the wait for approvals.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Replica, Key, bytes]:
+        def find_signing_key(replica: Replica, token: Token) -> tuple[Replica, Key, bytes]:
             key = find_one(token, name, options.signers, replica.name)
             if key.identity.object_class is not ObjectClass.PRIVATE:
                 return replica, key, b""
             return replica, key, known_public_key(token, key) or reported_public_key(token, key)
 
-        replica, key, public_key = self.connection.token_opener.look(replicas, seconds, look)
+        replica, key, public_key = self.connection.token_opener.look(replicas, seconds, find_signing_key)
         if not replica.cluster_id:
             why = f"only the keys of a cluster have a quorum, and {replica.name} names no cluster"
             raise UsageError("--bundle", why, "omit it")
         signing = options.method(key)
-        words = sign_words(signing)
+        cli_arguments = sign_words(signing)
         what = f"cannot sign with {key.identity}"
         if "sign" not in key.attributes:
             raise Conflict(what, "the key does not permit signing", "choose another key")
@@ -75,10 +85,12 @@ class ApprovedSignatures(Service):
             if report.use_quorum is None:
                 why = "cloudhsm-cli does not report its quorum, or the HSMs disagree"
                 raise Conflict(what, why, Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}))
-            needed = approvals(report.use_quorum)
+            approvals_needed = approvals(report.use_quorum)
             approvers = key_approvers(report, console.users())
-            if len(approvers) < needed:
-                why = f"it needs {needed} approvals; its registered approvers: {', '.join(approvers) or 'none'}"
+            if len(approvers) < approvals_needed:
+                why = (
+                    f"it needs {approvals_needed} approvals; its registered approvers: {', '.join(approvers) or 'none'}"
+                )
                 raise Conflict(
                     what,
                     why,
@@ -92,9 +104,9 @@ class ApprovedSignatures(Service):
                 path=bundle,
                 key_reference=report.reference,
             )
-            approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
+            approval = yield from self.use(Approvals).collect(session, request, approvals_needed, approvers)
             with weak_hash_named(key, signing.hash):
-                signature = session.sign(words, report.reference, signed_input, approval)
+                signature = session.sign(cli_arguments, report.reference, signed_input, approval)
         warning = ""
         if not public_key:
             warning = f"the signature was not verified, because the public key of {key.identity} is not visible"

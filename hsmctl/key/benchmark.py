@@ -1,4 +1,9 @@
-"""Measures a token's speed, always with temporary session keys."""
+"""Measures the throughput and latency of a token, for `key bench`.
+
+A `Bench` describes one operation to measure, such as signing with RSA-2048. Only temporary session keys are used, so no
+stored key is touched. Each opened token has its own process, and the results of all processes are combined into one
+`Speed`.
+"""
 
 from __future__ import annotations
 
@@ -17,29 +22,28 @@ from hsmctl.token.rules.replica import Replica
 
 
 class KeyBenchmark(Service):
-    """Measures tokens."""
+    """Selects the benchmarks that a token supports and runs them."""
 
     def facts(self, replicas: Sequence[Replica], seconds: float) -> TokenFacts:
-        """Describe the token."""
+        """Read the token's description, including the mechanisms that it supports."""
         return self.connection.token_opener.look(replicas, seconds, lambda _, token: token.objects.describe())
 
     def choose(self, facts: TokenFacts, names: Sequence[str]) -> tuple[Bench, ...]:
-        """The benchmarks with these names, or all that the token supports.
+        """Return the named benchmarks, or without names all that the token supports.
 
-        Raises:
-            Conflict: The token does not support one of them, or none at all.
+        Raises Conflict if the token does not support a named benchmark, or supports none at all.
         """
         check_session_keys(facts, "cannot run the benchmark")
-        chosen = [BENCHES[name] for name in names] or [bench for bench in BENCHES.values() if bench.offered(facts)]
-        missing = next((bench for bench in chosen if not bench.offered(facts)), None)
-        if missing or not chosen:
-            what = f"{missing.name} with {missing.mechanism.name}" if missing else "any benchmark"
+        benches = [BENCHES[name] for name in names] or [bench for bench in BENCHES.values() if bench.offered(facts)]
+        unsupported = next((bench for bench in benches if not bench.offered(facts)), None)
+        if unsupported or not benches:
+            what = f"{unsupported.name} with {unsupported.mechanism.name}" if unsupported else "any benchmark"
             raise Conflict(
                 "cannot run the benchmark",
                 f"{facts.label} does not support {what}",
                 Command("token show", cluster=SAME_CLUSTER),
             )
-        return tuple(chosen)
+        return tuple(benches)
 
     def measure(
         self,
@@ -76,10 +80,12 @@ class KeyBenchmark(Service):
             ]
             pool = stack.enter_context(ThreadPoolExecutor(processes))
             for bench in benches:
-                yield bench, _measured(pool, [first_token, *other_tokens], bench, seconds, threads)
+                yield bench, _measure_in_parallel(pool, [first_token, *other_tokens], bench, seconds, threads)
 
 
-def _measured(pool: ThreadPoolExecutor, tokens: Sequence[Token], bench: Bench, seconds: float, threads: int) -> Speed:
-    """Measure with all conversations together; every one creates its key first."""
+def _measure_in_parallel(
+    pool: ThreadPoolExecutor, tokens: Sequence[Token], bench: Bench, seconds: float, threads: int
+) -> Speed:
+    """Run one benchmark on all opened tokens at once, after each has created its session key."""
     list(pool.map(lambda token: token.speed.prepare(bench), tokens))
     return together(list(pool.map(lambda token: token.speed.measure(bench, seconds, threads), tokens)))

@@ -1,4 +1,9 @@
-"""Issues certificates with the key of a CA on a token, and records each in the journal."""
+"""Issues X.509 certificates with a CA key that stays on a token, for `key issue`.
+
+The command passes a certificate signing request (CSR) and a `CertificateOrder` with the operator's options. This file
+finds the CA's key and certificate, has the token sign, and records the new certificate in the journal, hsmctl's log of
+changes.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,7 @@ from hsmctl.token.token_opener import find_one
 
 
 class CertificateIssuer(Service):
-    """A CA on a token. No certificate is returned before the journal has it."""
+    """Acts as a CA whose key is on a token. Each certificate is journaled before it is returned."""
 
     def issue(
         self,
@@ -30,24 +35,29 @@ class CertificateIssuer(Service):
         ca_file: bytes = b"",
         seconds: float,
     ) -> IssuedCertificate:
-        """Sign a request with the named key. `ca_file` holds the CA's certificate or chain; by default the token does.
+        """Issue a certificate for `csr`, signed with the CA key called `name`.
 
-        Raises:
-            UsageError: A file holds something else, or a name is missing.
-            Conflict: The request is not valid, or the CA's certificate is another key's or does not permit it.
+        Raises UsageError if a file has the wrong kind of content, or a name is missing.
+
+        Raises Conflict if the request is invalid, or the CA certificate belongs to another key or does not permit the
+        request.
+
+        Args:
+            ca_file: The content of a file with the CA's certificate or chain. If empty, the certificate is read from
+                the token.
         """
         request = CheckedRequest(csr, order)
         certificates = self.use(KeyCertificates)
-        from_file = []
+        file_certificates = []
         if ca_file:
-            from_file = KeyFormats().certificates(ca_file)
+            file_certificates = KeyFormats().certificates(ca_file)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
             key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             ca_certificate = certificates.own_certificate(
-                token, key, from_file or certificates.stored_for(replica, token, key)
+                token, key, file_certificates or certificates.stored_for(replica, token, key)
             )
-            chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *from_file)]
-            stored_issuers = [] if from_file else certificates.stored_issuers(token, chain[0])
+            chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *file_certificates)]
+            stored_issuers = [] if file_certificates else certificates.stored_issuers(token, chain[0])
             issued = request.issue(chain, signer(token, key), self.clock.now(), stored_issuers)
         fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.purposes[0], "names": issued.names}
         self.journal.append("certificate-issued", {**fields, "purposes": order.purposes, "certificate": issued.facts})

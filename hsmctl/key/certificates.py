@@ -1,4 +1,9 @@
-"""Certificates and certificate requests for keys on a token, and the certificates stored there."""
+"""Creates CSRs and certificates with keys on a token, and finds, lists and exports stored certificates.
+
+`key csr`, `key selfsign` and `key cert` call this service, and so does cluster initialization if the CA key is on a
+token. The public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit. `Imported`
+is a certificate that was parsed from a file or a token; its DER encoding is `template["value"]`.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +51,7 @@ from hsmctl.token.token_opener import find_one
 _UNREADABLE = CertificateFacts(
     subject="(unreadable)", issuer="", serial="", not_before="", not_after="", authority=False, sha256=""
 )
+"""The placeholder for a stored certificate that cannot be parsed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,29 +59,29 @@ class StoredCertificate:
     """A certificate on a token."""
 
     key: Key
+    """The PKCS#11 object of the certificate itself."""
     facts: CertificateFacts
     has_private: bool
-    """Whether the token holds its private key: one with its id that is not known to be another; without an id, one
-    with its public key."""
+    """Whether the token holds the certificate's private key. A private key with the certificate's id counts, unless its
+    public key is known to differ. A certificate without an id is matched by its public key."""
 
 
 class KeyCertificates(Service):
-    """Makes X.509 objects with keys on a token."""
+    """Signs X.509 objects with keys on a token, and reads the certificates stored there."""
 
     def request(
         self, replicas: Sequence[Replica], name: KeyName, subject: Subject, digest: str, *, seconds: float
     ) -> bytes:
-        """Make a certificate signing request, PEM.
+        """Create a certificate signing request in PEM format; `digest` names the hash algorithm.
 
-        Raises:
-            Conflict: The name matches no private key, or its public key is not on the token.
+        Raises Conflict if the name matches no private key, or its public key is not on the token.
         """
 
-        def work(replica: Replica, token: Token) -> bytes:
-            private, public = _pair(replica, token, name)
+        def sign_request(replica: Replica, token: Token) -> bytes:
+            private, public = _find_private_and_public(replica, token, name)
             return signing_request(public, subject, signer(token, private), digest)
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, sign_request)
 
     def self_signed(
         self,
@@ -88,19 +94,18 @@ class KeyCertificates(Service):
         ca: bool,
         seconds: float,
     ) -> bytes:
-        """Make a self-signed certificate, PEM.
+        """Create a self-signed certificate in PEM format; `digest` names the hash algorithm.
 
-        Raises:
-            Conflict: As in `request`.
+        Raises Conflict if the name matches no private key, or its public key is not on the token.
         """
 
-        def work(replica: Replica, token: Token) -> bytes:
-            private, public = _pair(replica, token, name)
+        def sign_certificate(replica: Replica, token: Token) -> bytes:
+            private, public = _find_private_and_public(replica, token, name)
             return self_signed_certificate(
                 public, subject, signer(token, private), digest, self.clock.now(), days, ca=ca
             )
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, sign_certificate)
 
     def issue_for_csr(
         self,
@@ -112,26 +117,27 @@ class KeyCertificates(Service):
         before: Callable[[Key], None],
         seconds: float,
     ) -> str:
-        """Issue the certificate for a CSR, PEM, with a key on the token; `anchor` is the CA certificate or its chain.
+        """Issue a cluster's certificate for its CSR with a CA key on the token, and return it as PEM.
 
-        `before` is called with the key when all checks have passed, directly before the signature.
+        Raises Conflict if the key or its public key is not found, the CA certificate belongs to another key or would be
+        rejected by CloudHSM, or the CSR's signature is invalid. The key was not used then.
 
-        Raises:
-            Conflict: As in `request`; or the CA certificate belongs to another key or would be rejected by CloudHSM, or
-                the CSR's signature is invalid. The key was not used.
+        Args:
+            anchor: The CA certificate or its chain, as PEM.
+            before: Called with the key when all checks have passed, directly before it signs.
         """
 
-        def work(replica: Replica, token: Token) -> str:
-            private, public = _pair(replica, token, name)
+        def issue_certificate(replica: Replica, token: Token) -> str:
+            private, public = _find_private_and_public(replica, token, name)
             sign = signer(token, private)
 
-            def announced(data: bytes, algorithm: str, digest: str) -> bytes:
+            def announce_and_sign(data: bytes, algorithm: str, digest: str) -> bytes:
                 before(private)
                 return sign(data, algorithm, digest)
 
-            return cluster_certificate(public, csr, anchor, announced, self.clock.now())
+            return cluster_certificate(public, csr, anchor, announce_and_sign, self.clock.now())
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, issue_certificate)
 
     def check_issuer(self, replicas: Sequence[Replica], name: KeyName, anchor: str, *, seconds: float) -> None:
         """Find out, without using the key, whether it can issue the certificate of a cluster.
@@ -140,46 +146,46 @@ class KeyCertificates(Service):
             Conflict: The name matches no private key that may sign, or the CA certificate does not fit.
         """
 
-        def look(replica: Replica, token: Token) -> None:
+        def check_key(replica: Replica, token: Token) -> None:
             token.objects.describe()  # unlike reading a key, this needs all the software that signing needs
             private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             if "sign" not in private.attributes:
                 raise Conflict(f"{private.identity} cannot sign", "CKA_SIGN is false", "enable it, or use another CA")
             checked_issuer(known_public_key(token, private), anchor, self.clock.now())
 
-        self.connection.token_opener.look(replicas, seconds, look)
+        self.connection.token_opener.look(replicas, seconds, check_key)
 
     def public(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
-        """Return a private key and its public key, PEM.
+        """Return the named private key, and its public key as PEM.
 
-        Raises:
-            Conflict: As in `request`.
+        Raises Conflict if the name matches no private key, or its public key is not on the token.
         """
         private, public = self.connection.token_opener.look(
-            replicas, seconds, lambda replica, token: _pair(replica, token, name)
+            replicas, seconds, lambda replica, token: _find_private_and_public(replica, token, name)
         )
         return private, KeyFormats().encoded(public, "pem")
 
     def of_key(
         self, replicas: Sequence[Replica], name: KeyName, certificates: Sequence[Imported], *, seconds: float
     ) -> tuple[Key, Imported]:
-        """Return a key, and the one of these certificates that is its own.
+        """Find the named key, and return it with the one of `certificates` that belongs to it.
 
-        Raises:
-            Conflict: No key matches, or every certificate belongs to another key.
+        Raises Conflict if no key matches, or every certificate belongs to another key.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Key, Imported]:
+        def find_match(replica: Replica, token: Token) -> tuple[Key, Imported]:
             key = find_one(token, name, (ObjectClass.PRIVATE, ObjectClass.PUBLIC), replica.name)
             return key, self.own_certificate(token, key, certificates)
 
-        return self.connection.token_opener.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, find_match)
 
     def own_certificate(self, token: Token, key: Key, certificates: Sequence[Imported]) -> Imported:
-        """Return the certificate for a key; after a renewal, the one that has begun and expires last.
+        """Return the one of `certificates` that has the public key of `key`.
 
-        Raises:
-            Conflict: Every certificate belongs to another key.
+        Of several, as after a renewal, those whose validity has started are preferred, and then the one that expires
+        last.
+
+        Raises Conflict if every certificate belongs to another key.
         """
         public = own_public_key(token, key, [certificate.public_key for certificate in certificates])
         if not public:
@@ -190,14 +196,13 @@ class KeyCertificates(Service):
                 "specify the key that belongs to the certificate",
             )
         return max(
-            (certificate for certificate in certificates if certificate.public_key == public), key=self._validity
+            (certificate for certificate in certificates if certificate.public_key == public), key=self._validity_rank
         )
 
     def stored_for(self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE") -> list[Imported]:
-        """Return the certificates with the id, label or public key of a key.
+        """Return the certificates on the token that have the id, label or public key of `key`.
 
-        Raises:
-            Conflict: There is none.
+        Raises Conflict if there is none; `hint` is the next step that the error suggests.
         """
         certificates = _certificates_of(token, key)
         if not certificates:
@@ -209,7 +214,7 @@ class KeyCertificates(Service):
         ]
 
     def stored_issuers(self, token: Token, der: bytes) -> list[bytes]:
-        """Return the certificates on a token that have issued this one or its issuers, DER."""
+        """Return the chain of issuers of the certificate `der`, as far as the token stores it, as DER."""
         if is_self_signed(der):
             return []
         stored = (token.objects.values(key).get("value", b"") for key in token.objects.find({"class": 1}))
@@ -222,23 +227,25 @@ class KeyCertificates(Service):
             Conflict: The name matches no private key, or the token has no certificate for it.
         """
 
-        def look(replica: Replica, token: Token) -> str:
+        def read_pem(replica: Replica, token: Token) -> str:
             private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             certificate = self.own_certificate(token, private, self.stored_for(replica, token, private))
             return PemBlock("CERTIFICATE", bytes(certificate.template["value"])).pem.decode()
 
-        return self.connection.token_opener.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, read_pem)
 
     def export(
         self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float
     ) -> tuple[bytes, tuple[str, ...]]:
-        """Export this certificate, or the current one of this key, as pem or der, and return it with warnings.
+        """Return the named certificate, or the current certificate of the named key, and any warnings.
 
-        Raises:
-            Conflict: The name matches neither, or the key has no certificate.
+        Raises Conflict if the name matches neither a certificate nor a key, or the key has no certificate.
+
+        Args:
+            encoding: `pem` or `der`.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[bytes, tuple[str, ...]]:
+        def export_from_token(replica: Replica, token: Token) -> tuple[bytes, tuple[str, ...]]:
             key = find_one(token, name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 values = token.objects.values(key)
@@ -251,29 +258,33 @@ class KeyCertificates(Service):
             data = der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
             return data, renewal_warnings(token, key, der)
 
-        return self.connection.token_opener.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, export_from_token)
 
     def list_certificates(
         self, replicas: Sequence[Replica], *, seconds: float
     ) -> tuple[str, tuple[StoredCertificate, ...]]:
-        """Return the replica that answered, and its certificates."""
+        """Return the name of the first replica that answers, and the certificates stored there."""
 
-        def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
+        def read_certificates(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
             private_fingerprints = cache(partial(_private_fingerprints, token))
             certificates = token.objects.find({"class": 1})
             self.use(CertificateNotes).note_stored(replica, token, certificates)
             return replica.name, tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
 
-        return self.connection.token_opener.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, read_certificates)
 
-    def _validity(self, certificate: Imported) -> tuple[bool, str]:
-        """Return the sort key of a certificate: whether it has begun, and then its expiry."""
+    def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
+        """Return the sort key of a certificate: whether its validity has started, then its expiry."""
         facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
 
 
 def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
-    """Return a warning for each stored certificate of the same key that begins or ends after that of `named`."""
+    """Return a warning for each stored certificate of the same key that starts or expires later than `der`.
+
+    Args:
+        named: The object that the operator named; it is left out of the comparison.
+    """
     public_key = certified_key(der)
     if not public_key:
         return ()
@@ -323,7 +334,7 @@ def _private_fingerprints(token: Token) -> set[bytes]:
 
 
 def _certificates_of(token: Token, key: Key) -> list[Key]:
-    """Return the certificates with the id or label of a key; without such, those that have its public key."""
+    """Return the certificates with the id or label of a key, or else those with its public key."""
     named = [other for other in named_alike(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE]
     if named:
         return named
@@ -332,7 +343,7 @@ def _certificates_of(token: Token, key: Key) -> list[Key]:
     return [other for other in certificates if token_fingerprint(shown_public_key(token, other)) in fingerprints]
 
 
-def _pair(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
+def _find_private_and_public(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
     """Return a private key and its public key, DER."""
     private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
     return private, public_key_of(token, private)

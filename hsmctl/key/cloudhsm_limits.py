@@ -1,4 +1,8 @@
-"""Refuses what CloudHSM cannot do, before a password is asked for."""
+"""Refuses operations that CloudHSM does not support, before the operator is asked for a password.
+
+Key services call `check` with a method of `CloudHsmToken` (in `token/rules/cloudhsm.py`), which returns the reason and
+the fix if the operation is unsupported. Other PKCS#11 tokens always pass.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,11 @@ class CloudHsmLimits(Service):
     """Applies `token.rules.cloudhsm` to the token of a command."""
 
     def check(self, replicas: Sequence[Replica], what: str, limit: Callable[[CloudHsm], Limit | None]) -> None:
-        """Raise UsageError if the replicas are CloudHSM's and have this limit; `what` is the refused action."""
+        """Raise UsageError if the first replica belongs to CloudHSM and `limit` returns a refusal for it.
+
+        Args:
+            what: The action, as it follows "cannot" in the message.
+        """
         if not replicas:
             return
         cloudhsm = self.for_replica(replicas[0])
@@ -22,13 +30,16 @@ class CloudHsmLimits(Service):
             raise UsageError(f"cannot {what}", *refusal)
 
     def for_replica(self, replica: Replica) -> CloudHsm | None:
-        """The limits of a replica; None if it is another token."""
+        """Return CloudHSM's limits for an HSM or token; None if it does not belong to CloudHSM."""
         if is_cloudhsm(replica):
             return CloudHsm(replica, lambda: self._is_fips(replica))
         return None
 
     def _is_fips(self, replica: Replica) -> bool:
-        """Only AWS knows the mode. Keys can be used without access to AWS, and then the library has to refuse."""
+        """Ask AWS whether the cluster is in FIPS mode; False if AWS cannot be read.
+
+        Keys can be used without access to AWS. The PKCS#11 library then refuses what FIPS mode forbids.
+        """
         try:
             return bool(replica.cluster_id) and self.account.cluster(replica.cluster_id).mode == "FIPS"
         except HsmctlError:

@@ -1,7 +1,9 @@
-"""Changes key attributes of a cluster with cloudhsm-cli, because CloudHSM's PKCS#11 library cannot.
+"""Changes the attributes of a cluster's keys with cloudhsm-cli, because CloudHSM's PKCS#11 library cannot.
 
-A key is found by its class, id and label, and changed by its key reference, which is the same on every HSM. A change is
-complete when cloudhsm-cli reports the new value without differences between HSMs.
+`KeyChange` calls `add_references` while it plans a change, and `set` when a step runs. A key is found by its class, id
+and label, and changed by its key reference, which is the same on every HSM. A change is complete when cloudhsm-cli
+reports the new value without differences between HSMs. If the key has a quorum, its approvers sign a *bundle* file
+first.
 """
 
 from __future__ import annotations
@@ -44,7 +46,10 @@ class ClusterAttributes(Service):
     def add_references(
         self, replica: Replica, steps: tuple[Step, ...], bundle: str
     ) -> tuple[tuple[Step, ...], tuple[Precondition, ...]]:
-        """Return the steps with key references, and the preconditions. Without cloudhsm-cli no step changes."""
+        """Return the steps with each key's reference added, and the preconditions for changing the keys.
+
+        If cloudhsm-cli cannot be used, the steps are returned unchanged, with a failed precondition.
+        """
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
             with self.use(ClusterKeys).session(replica, seconds_left()) as (console, session):
@@ -58,7 +63,7 @@ class ClusterAttributes(Service):
         available = Precondition(
             what=f"cloudhsm-cli can change attributes on {replica.cluster_id}", holds=True, why=f"on {console.host}"
         )
-        checks = [_can_be_changed(key, report) for key, report in zip(keys, reports, strict=True)]
+        checks = [_changeable_precondition(key, report) for key, report in zip(keys, reports, strict=True)]
         for report in reports:
             checks += approval_checks(report, users, bundle)
         failures = [check for check in checks if not check.holds]
@@ -67,18 +72,22 @@ class ClusterAttributes(Service):
             replace(step, inputs={**step.inputs, "reference": report.reference, **approval_inputs})
             for step, report in zip(steps, reports, strict=True)
         )
-        foreign = owner_checks(reports, self.connection.login(replica).user.lower())
-        return with_references, (available, *foreign, *failures)
+        ownership_failures = owner_checks(reports, self.connection.login(replica).user.lower())
+        return with_references, (available, *ownership_failures, *failures)
 
     def set(
         self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str
     ) -> Wait[None]:
-        """Set attributes of one key on every HSM, and check the result; `bundle` is the file for approvals.
+        """Set attributes of one key on every HSM, and check the result.
 
-        Raises:
-            Conflict: A key that not every HSM has got the new label after the plan was made.
-            Partial: An HSM still has another value.
-            DeviceError: The cluster refused the change.
+        Raises Conflict if, since the plan was made, a key that is missing on some HSMs has taken the new label.
+
+        Raises Partial if an HSM still has another value.
+
+        Raises DeviceError if the cluster refused the change.
+
+        Args:
+            bundle: The file for approvals; empty if the key needs none.
         """
         if bundle:
             yield from self._set_with_approvals(replica, reference, identity, wanted, bundle)
@@ -102,7 +111,10 @@ class ClusterAttributes(Service):
     def _set_with_approvals(
         self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str
     ) -> Wait[None]:
-        """Set each attribute with its own quorum token, in one session without a time limit: tokens end with it."""
+        """Set each attribute with its own quorum token.
+
+        All of this happens in one session without a time limit, because quorum tokens expire with their session.
+        """
         login = self.connection.login(replica)
         with (
             self.connection.console.open(replica.cluster_id) as console,
@@ -128,6 +140,7 @@ class ClusterAttributes(Service):
 def _check_new_label(
     session: CliSession, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value]
 ) -> None:
+    """Raise Conflict if the new label belongs to another key that is missing on some HSMs."""
     if "label" in wanted:
         renamed = identity_after(identity, wanted)
         reports = keys_with_labels(session, [renamed.label])
@@ -147,10 +160,11 @@ def _cli_value(name: str, value: Value) -> str:
 
 
 def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
-    """Return the key that a step changes. Of keys that nothing distinguishes, any can get a new label.
+    """Return the report of the key that a step changes.
 
-    Raises:
-        Conflict: cloudhsm-cli lists none, or several.
+    Several indistinguishable keys are accepted only for a new label; the first one is then renamed.
+
+    Raises Conflict if cloudhsm-cli lists no such key, or several.
     """
     key = key_of_inputs(step.inputs)
     reports = listed.get(key.identity, ())
@@ -164,8 +178,8 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
     )
 
 
-def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
-    """Return whether every HSM has the key, and it is known whether changing it needs approvals."""
+def _changeable_precondition(key: Key, reported: ReportedKey) -> Precondition:
+    """Return the precondition that every HSM has the key and that all agree on its management quorum."""
     holds = True
     why = ""
     fix = ""
@@ -195,7 +209,7 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
 
 def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]) -> Precondition:
     """Return the failed precondition if cloudhsm-cli cannot be used, with the commands to type instead."""
-    commands = [_command(step) for step in steps[:3]]
+    commands = [_manual_commands(step) for step in steps[:3]]
     if len(steps) > 3:
         commands.append("…")
     return Precondition(
@@ -207,7 +221,7 @@ def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]
     )
 
 
-def _command(step: Step) -> str:
+def _manual_commands(step: Step) -> str:
     """Return the cloudhsm-cli commands for the same change."""
     key = key_of_inputs(step.inputs)
     wanted = attributes_of_inputs(step.inputs)

@@ -1,6 +1,8 @@
-"""What only cloudhsm-cli knows about a cluster's keys: key-references, owners, sharing and quorum values.
+"""Reads what only cloudhsm-cli knows about a cluster's keys: key references, owners, sharing and quorums.
 
-PKCS#11 shows none of them, so a key is matched by its class, id and label, and if need be by its fingerprint.
+A *report* (`ReportedKey`) is cloudhsm-cli's description of one key; a `Key` is the same key as PKCS#11 lists it. The
+services that change, share or list keys use this file to match the two. PKCS#11 shows no key reference, so they are
+matched by class, id and label, and if that is ambiguous by fingerprint (`Material`).
 """
 
 from __future__ import annotations
@@ -36,9 +38,10 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 QUORUM_REFUSALS = ("CKR_FUNCTION_FAILED", "CKR_FUNCTION_REJECTED", "CKR_ACTION_PROHIBITED", "CKR_USER_NOT_LOGGED_IN")
-"""UNCONFIRMED: AWS does not document what its library returns for a key that needs approvals."""
-_GUARDED = (ObjectClass.SECRET, ObjectClass.PRIVATE)
-_KEYS = (*_GUARDED, ObjectClass.PUBLIC)
+"""The PKCS#11 errors that may mean that a key needs approvals. UNCONFIRMED: AWS does not document what its library
+returns for such a key."""
+_CLASSES_WITH_QUORUM = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+_KEY_CLASSES = (*_CLASSES_WITH_QUORUM, ObjectClass.PUBLIC)
 
 
 class ClusterKeys(Service):
@@ -46,7 +49,7 @@ class ClusterKeys(Service):
 
     @contextmanager
     def session(self, replica: Replica, seconds: float) -> Iterator[tuple[CliConsole, CliSession]]:
-        """Log in on the first client host that answers."""
+        """Log in to cloudhsm-cli as the replica's crypto user, on the first client host that answers."""
         login = self.connection.login(replica)
         with (
             alarm(seconds, time_limit_error),
@@ -57,7 +60,7 @@ class ClusterKeys(Service):
 
     @contextmanager
     def source(self, replica: Replica, seconds: float) -> Iterator[ReportedSource]:
-        """Log in to search the keys of a cluster without a token."""
+        """Log in, and yield a source through which `KeySearch` finds the cluster's keys without PKCS#11."""
         with self.session(replica, seconds) as (_console, session):
             yield ReportedSource(session)
 
@@ -74,12 +77,12 @@ class ClusterKeys(Service):
         return [only_match(key, reports) for key in keys]
 
     def explain_quorum(self, replicas: Sequence[Replica], name: KeyName, error: DeviceError, seconds: float) -> None:
-        """Raise a refusal of the library again with its likely cause, if the named key has a quorum."""
+        """Raise `error` again with a better explanation if the named key has a quorum; otherwise return."""
         if not replicas or not replicas[0].cluster_id:
             return
         try:
             replica, key = self.connection.token_opener.look(
-                replicas, seconds, lambda replica, token: (replica, find_one(token, name, _GUARDED))
+                replicas, seconds, lambda replica, token: (replica, find_one(token, name, _CLASSES_WITH_QUORUM))
             )
             (report,) = self.reports(replica, [key], seconds)
         except HsmctlError:
@@ -122,14 +125,16 @@ def by_reference(session: CliSession, reference: str) -> ReportedKey:
 
 
 def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
-    """Return the reports that may be about these keys; many keys are read in one listing."""
+    """Fetch the reports that may describe `keys`: with one search for each, or one full listing for many."""
     if len(keys) > MOST_SEARCHES:
         return reports_of(session.keys()[0])
-    return {key.identity: reported_keys(session, key.identity) for key in keys if key.identity.object_class in _KEYS}
+    return {
+        key.identity: reported_keys(session, key.identity) for key in keys if key.identity.object_class in _KEY_CLASSES
+    }
 
 
 def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
-    """Return the reports that may be about a key."""
+    """Return the reports that may describe a key; several candidates are narrowed down by fingerprint."""
     candidates = reports_about(key, reports)
     if len(candidates) > 1:
         return [report for report in candidates if has_fingerprint(report, key.material)]
@@ -145,14 +150,14 @@ def only_match(key: Key, reports: Reports) -> ReportedKey | None:
 
 
 def keys_on_some_hsms(keys: Sequence[Key], reports: Reports | Doubt | None) -> set[Key]:
-    """Return the keys that an HSM lacks, as far as cloudhsm-cli has said so."""
+    """Return the keys that cloudhsm-cli reports as missing on at least one HSM; none without reports."""
     if reports is None or isinstance(reports, Doubt):
         return set()
     return {key for key in keys if any(report.is_on_some_hsms for report in matching(key, reports))}
 
 
 def uneven_key_warnings(keys: Collection[Key], cluster_id: str) -> tuple[str, ...]:
-    """Return the warning of a list about its `keys_on_some_hsms`."""
+    """Return a warning that `keys` are not on every HSM; empty if there are no such keys."""
     if not keys:
         return ()
     labels = some(sorted({str(key.identity) for key in keys}))
@@ -169,7 +174,10 @@ def has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
 
 
 def token_fingerprint(key: ReportedKey) -> Material | None:
-    """Return a token's fingerprint of an RSA key or a public EC key; None for keys with only a check value."""
+    """Compute from a report the fingerprint that a PKCS#11 listing gives the same key.
+
+    This works for RSA keys and public EC keys. Return None for keys that have only a check value.
+    """
     if key.object_class == ObjectClass.PUBLIC and public_values(key):
         return Material(MaterialKind.PUBLIC, _public_digest(key))
     if key.key_type == "rsa" and public_values(key):

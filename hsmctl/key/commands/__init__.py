@@ -1,1 +1,1 @@
-"""The commands of key."""
+"""The `key` and `token` commands: their options, their JSON documents and their text output."""

@@ -1,4 +1,8 @@
-"""The options that share a new key and give it a quorum."""
+"""The options --share-with, --use-quorum and --manage-quorum of the commands that create a key.
+
+A command is decorated with `with_access_options`, calls `check_access` before it creates the key, and `grant_access`
+afterwards. `sharing_lines` prints the result. `TokenChoice` is the cluster or token that the command line selects.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from hsmctl.token.rules.key import Key
 
 
 def with_access_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options; the command gets them as `access`."""
+    """Add the three options to a command, which receives them as one `KeyAccess` named `access`."""
 
     @functools.wraps(function)
     def call(
@@ -31,19 +35,19 @@ def with_access_options(function: Callable[..., int]) -> Callable[..., int]:
     ) -> int:
         return function(session, access=parse_access(share_with, use_quorum, manage_quorum), **typed)
 
-    approvals = click.IntRange(2, MAX_VALUE)
+    approval_count = click.IntRange(2, MAX_VALUE)
     for option in (
         click.option(
             "--manage-quorum",
             cls=Rare,
-            type=approvals,
+            type=approval_count,
             metavar="N",
             help="Approvals needed to share, change or wrap the key. Default: as --use-quorum.",
         ),
         click.option(
             "--use-quorum",
             cls=Rare,
-            type=approvals,
+            type=approval_count,
             metavar="N",
             help="Approvals needed to use the key. Default: as --manage-quorum, else none.",
         ),
@@ -56,7 +60,7 @@ def with_access_options(function: Callable[..., int]) -> Callable[..., int]:
 
 
 def check_access(choice: TokenChoice, access: KeyAccess, label: bytes, *, allow_duplicate: bool) -> None:
-    """Refuse access that the new key could not get, and warn about approvers and labels that are in doubt."""
+    """Refuse sharing or a quorum that the new key could not get, and print warnings about approvers and labels."""
     if not access.users:
         return
     from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
@@ -76,7 +80,7 @@ def grant_access(choice: TokenChoice, key: Key, access: KeyAccess) -> KeySharing
 
 
 def sharing_lines(sharing: KeySharing | None) -> list[str]:
-    """The users and the quorum of a new key as text."""
+    """Return the line of output that names a new key's users and quorum; none if it is not shared."""
     if sharing is None:
         return []
     return [f"{Mark.REPORTED.glyph} Shared with {sharing.cells['shared with']}; quorum: {sharing.cells['quorum']}"]

@@ -1,4 +1,8 @@
-"""`key bench`: measure a token's operations per second and latencies, with temporary session keys."""
+"""The command `key bench`, which measures a token's operations per second and latencies.
+
+`KeyBenchmark` runs the measurements with temporary session keys. This file asks for confirmation, converts each result
+to a `BenchRow`, and defines the table and the JSON document.
+"""
 
 from __future__ import annotations
 
@@ -110,21 +114,21 @@ def bench_token(
             typed,
             "they slow down other clients",
         )
-    chosen = service.choose(facts, benches)
-    measured = service.measure(
-        replicas, chosen, seconds=seconds, processes=processes, threads=threads, setup_seconds=choice.seconds
+    selected_benches = service.choose(facts, benches)
+    measurements = service.measure(
+        replicas, selected_benches, seconds=seconds, processes=processes, threads=threads, setup_seconds=choice.seconds
     )
     rows = []
-    for bench, speed in measured:
-        rows.append(_row(bench, speed))
+    for bench, speed in measurements:
+        rows.append(_bench_row(bench, speed))
         session.out.say(f"{bench.name}: {rows[-1].per_second:,.0f} operations per second")
-    benched = KeyBenched(token=facts.label, processes=processes, threads=threads, rows=tuple(rows))
-    return session.show(BENCHED, benched)
+    result = KeyBenched(token=facts.label, processes=processes, threads=threads, rows=tuple(rows))
+    return session.show(BENCHED, result)
 
 
-def _row(bench: Bench, speed: Speed) -> BenchRow:
-    def latency_ms(share: float) -> float:
-        return round(percentile(speed.latencies, share) * 1000, 4)
+def _bench_row(bench: Bench, speed: Speed) -> BenchRow:
+    def latency_ms(fraction: float) -> float:
+        return round(percentile(speed.latencies, fraction) * 1000, 4)
 
     return BenchRow(
         name=bench.name,
@@ -141,7 +145,7 @@ def _row(bench: Bench, speed: Speed) -> BenchRow:
     )
 
 
-def _lines(benched: KeyBenched, page: Page) -> Iterator[str]:
+def _result_lines(result: KeyBenched, page: Page) -> Iterator[str]:
     columns: tuple[Column[BenchRow], ...] = (
         Column(title="ALGORITHM", cell=lambda row: row.name),
         Column(title="OPERATION", cell=lambda row: f"{row.how} {row.bytes:,} B"),
@@ -152,16 +156,16 @@ def _lines(benched: KeyBenched, page: Page) -> Iterator[str]:
         Column(title="MAX ms", cell=lambda row: f"{row.longest_ms:.3f}", right=True),
         Column(title="MECHANISM", cell=lambda row: row.mechanism, wide=True),
     )
-    yield from table(columns, benched.rows, wide=page.wide, width=page.width)
+    yield from table(columns, result.rows, wide=page.wide, width=page.width)
     yield ""
-    in_processes = f" in each of {benched.processes} processes" if benched.processes > 1 else ""
-    yield f"{counted(benched.threads, 'session')}{in_processes} on {benched.token}, with temporary session keys"
+    in_processes = f" in each of {result.processes} processes" if result.processes > 1 else ""
+    yield f"{counted(result.threads, 'session')}{in_processes} on {result.token}, with temporary session keys"
 
 
 BENCHED: View[KeyBenched] = View(
     schema="key.bench@1",
     document=KeyBenched,
-    lines=_lines,
+    lines=_result_lines,
     names=lambda benched: [row.name for row in benched.rows],
     items=lambda benched: benched.rows,
 )

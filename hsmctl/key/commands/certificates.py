@@ -1,4 +1,9 @@
-"""`key csr`, `key selfsign`, `key cert`: certificates for keys that stay on their token."""
+"""The commands `key csr`, `key selfsign` and `key cert list|import|export`.
+
+They create and store X.509 objects for private keys that never leave their cluster or token. `KeyCertificates` and
+`KeyImportExport` do the work; this file has the options, the notes for the operator and the output. `choice` is the
+cluster or token that the command line selects, and `Imported` is a certificate parsed from a file.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +59,7 @@ class TokenCertificateRow:
     not_after: str
     expired: bool
     authority: bool
+    """Whether it is a CA certificate."""
     has_private: bool
     """Whether the token holds its private key."""
     sha256: str
@@ -61,7 +67,7 @@ class TokenCertificateRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateList:
-    """The certificates on one replica."""
+    """The output of `key cert list`: the certificates of the HSM or token named `replica`."""
 
     replica: str
     certificates: tuple[TokenCertificateRow, ...]
@@ -123,7 +129,9 @@ def request_certificate(
     pem = session.connection.use(KeyCertificates).request(
         choice.single_token(name.uri), name, subject, digest, seconds=choice.seconds
     )
-    return session.show(REQUESTED, write_or_return(key, "csr", out, pem), warnings=_without_names("request", subject))
+    return session.show(
+        REQUESTED, write_or_return(key, "csr", out, pem), warnings=_missing_san_warnings("request", subject)
+    )
 
 
 @verb(
@@ -155,12 +163,12 @@ def sign_own_certificate(
     pem = session.connection.use(KeyCertificates).self_signed(
         choice.single_token(name.uri), name, subject, digest, days, ca=ca, seconds=choice.seconds
     )
-    warnings = () if ca else _without_names("certificate", subject)
+    warnings = () if ca else _missing_san_warnings("certificate", subject)
     return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem), warnings=warnings)
 
 
-def _without_names(what: str, subject: Subject) -> tuple[str, ...]:
-    """Return the warning that TLS clients would find no name to check."""
+def _missing_san_warnings(what: str, subject: Subject) -> tuple[str, ...]:
+    """Return a warning if there is no subject alternative name; `what` is "request" or "certificate"."""
     if subject.hosts or subject.uris or subject.emails:
         return ()
     return (f"the {what} has no subject alternative name (SAN), which a TLS server needs; add --host NAME",)
@@ -205,7 +213,7 @@ def import_certificate(
         )
     check_change_allowed(session, choice, break_glass)
     connection = session.connection
-    in_file = KeyFormats().certificates(
+    file_certificates = KeyFormats().certificates(
         read_all(file, "certificate", choice.seconds), passphrase_of(session, file, passphrase_file)
     )
     name = None
@@ -216,20 +224,22 @@ def import_certificate(
     key_id = b""
     new_label = (label or "").encode(errors="surrogateescape")
     if name:
-        owner, imported = connection.use(KeyCertificates).of_key(replicas, name, in_file, seconds=choice.seconds)
-        key_id = owner.identity.key_id
-        new_label = new_label or owner.identity.label
+        certified_key, imported = connection.use(KeyCertificates).of_key(
+            replicas, name, file_certificates, seconds=choice.seconds
+        )
+        key_id = certified_key.identity.key_id
+        new_label = new_label or certified_key.identity.label
     else:
-        imported = _only_certificate(file, in_file, chain=chain)
-    wanted = ImportOptions(label=new_label, key_id=key_id, allow_duplicate=allow_duplicate)
-    with_issuers = KeyFormats().with_issuers(imported, in_file, connection.clock.now())
+        imported = _only_certificate(file, file_certificates, chain=chain)
+    import_options = ImportOptions(label=new_label, key_id=key_id, allow_duplicate=allow_duplicate)
+    with_issuers = KeyFormats().with_issuers(imported, file_certificates, connection.clock.now())
     importer = connection.use(KeyImportExport)
     if chain:
         imported = with_issuers
-        stored, *issuers = importer.import_chain(replicas, imported, wanted, seconds=choice.seconds)
+        stored, *issuers = importer.import_chain(replicas, imported, import_options, seconds=choice.seconds)
     else:
-        stored, *issuers = importer.import_object(replicas, imported, wanted, seconds=choice.seconds)
-    _say_what_was_left_out(session, in_file, with_issuers.certificates, chain=chain)
+        stored, *issuers = importer.import_object(replicas, imported, import_options, seconds=choice.seconds)
+    _note_skipped_certificates(session, file_certificates, with_issuers.certificates, chain=chain)
     if name and not key_id:
         _advise_id(session, replicas[0], name, file)
     warnings = validity_warnings(imported, connection.clock.now())
@@ -237,7 +247,10 @@ def import_certificate(
 
 
 def _only_certificate(file: str, in_file: Sequence[Imported], *, chain: bool) -> Imported:
-    """Return the certificate that a file is about, if no key says which that is."""
+    """Choose the certificate to import when no --key was given.
+
+    That is the file's only certificate, or with --chain its only leaf. Otherwise UsageError is raised.
+    """
     leaves = KeyFormats().leaves(in_file)
     if len(in_file) == 1 or (chain and len(leaves) == 1):
         return leaves[0]
@@ -247,10 +260,15 @@ def _only_certificate(file: str, in_file: Sequence[Imported], *, chain: bool) ->
     raise UsageError("cannot choose a certificate", f"{file} holds {len(in_file)} certificates", hint)
 
 
-def _say_what_was_left_out(
+def _note_skipped_certificates(
     session: Session, in_file: Sequence[Imported], in_chain: Sequence[Imported], *, chain: bool
 ) -> None:
-    """Count the certificates of a file that were not stored; `in_chain` has the chosen one and its issuers."""
+    """Tell the operator how many certificates of the file were not stored.
+
+    Args:
+        in_chain: The imported certificate and its issuers.
+        chain: Whether --chain was given, so that the issuers were stored.
+    """
     issuer_count = len(in_chain) - 1
     if issuer_count and not chain:
         session.out.say(
@@ -263,7 +281,10 @@ def _say_what_was_left_out(
 
 
 def _advise_id(session: Session, replica: Replica, key: KeyName, file: str) -> None:
-    """Say how a key without an id, as cloudhsm-cli creates it, and its certificate get one."""
+    """Print the commands that give a key and its certificate the same id.
+
+    Keys that cloudhsm-cli creates have no id by default.
+    """
     session.out.say(
         "note: the key has no id; hsmctl joins the certificate to it by the public key, but Java's SunPKCS11 needs "
         "equal ids. For that, give the key an id and store the certificate again:"
@@ -323,7 +344,7 @@ def _list_lines(listing: CertificateList, page: Page) -> Iterator[str]:
     columns: tuple[Column[TokenCertificateRow], ...] = (
         Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
         Column(title="SUBJECT", cell=lambda row: brief(row.subject), shrinks=True),
-        Column(title="ISSUER", cell=_issuer, shrinks=True),
+        Column(title="ISSUER", cell=_issuer_cell, shrinks=True),
         Column(title="EXPIRES", cell=_expiry_cell),
         Column(title="KEY", cell=_private_key_cell),
         Column(title="CA", cell=_authority_cell, wide=True),
@@ -346,7 +367,7 @@ def _authority_cell(row: TokenCertificateRow) -> str:
     return "yes" if row.authority else ""
 
 
-def _issuer(row: TokenCertificateRow) -> str:
+def _issuer_cell(row: TokenCertificateRow) -> str:
     if row.issuer == row.subject:
         return "self-signed"
     return brief(row.issuer)

@@ -1,4 +1,9 @@
-"""`key delete|disable|enable|set|rename|rotate|copy|share|unshare`: change existing keys, by name or by filter."""
+"""The commands that change existing keys: `key delete|disable|enable|set|rename|rotate|copy|share|unshare`.
+
+Each command turns key names or --filter into a `_Selection`, and gives `run_change` a function that asks a service for
+a `Plan`. `run_change` shows the plan, asks for confirmation and runs it. `choice` is the cluster or token that the
+command line selects, a *replica* is one HSM or token, and a *half* is the private or public key of a pair.
+"""
 
 from __future__ import annotations
 
@@ -47,11 +52,11 @@ from hsmctl.token.rules.key_purpose import parse_attributes
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import no_hsm_error
 
-_OWNER = "Crypto user who owns the keys and logs in. Default: the configured one."
-_FILTER = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
+_OWNER_HELP = "Crypto user who owns the keys and logs in. Default: the configured one."
+_FILTER_HELP = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
 _LONGEST_ID = 128
-"""Bytes; CloudHSM stores no certificate with a longer id."""
-_HOST_FOR_BOTH = (
+"""The maximum length of an id in bytes; CloudHSM stores no certificate with a longer id."""
+_HOST_FOR_BOTH_CLUSTERS_HINT = (
     "one host must reach both clusters and be configured for both (configure-cli add-cluster); name it with --client"
 )
 _bundle_option = click.option(
@@ -65,17 +70,19 @@ class _Selection:
     """The keys that a command names or filters."""
 
     pick: ChooseKeys
+    """Selects the keys from the objects that a service finds on the token."""
     names: Sequence[KeyName]
+    """The key names that the operator typed; empty if --filter is used."""
     warnings: list[str] = field(default_factory=list)
-    """About the keys that `pick` has left out because something is unknown."""
+    """Filled when `pick` runs: warnings about keys that were skipped because the filter could not judge them."""
 
     def with_warnings(self, plan: Plan) -> Plan:
         return replace(plan, warnings=(*self.warnings, *plan.warnings))
 
 
-def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
-    """Return the argument and option that choose the keys."""
-    click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)(function)
+def _add_key_selection(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the KEY arguments and the --filter option to a command."""
+    click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER_HELP)(function)
     click.argument("keys", type=Completed("key"), nargs=-1, metavar="[KEY]...")(function)
     return function
 
@@ -87,7 +94,7 @@ def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
     "hsmctl key delete --filter 'tmp-* class:secret age:>90d' --dry-run",
     "hsmctl key delete 'pkcs11:object=tls;type=public' --now 'it was a test' --confirm 4d5e6f",
 )
-@_key_selection
+@_add_key_selection
 @_pair_option
 @click.option(
     "--now", metavar="REASON", default="", help="Delete keys that were not disabled for 7 days; the reason is logged."
@@ -111,14 +118,14 @@ def delete_keys(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_delete(
-                _scope(choice, selection.names), selection.pick, waiver_reason=now, seconds=choice.seconds
+                _change_scope(choice, selection.names), selection.pick, waiver_reason=now, seconds=choice.seconds
             )
         ),
     )
 
 
 @verb("disable", "hsmctl key disable old-kek older-kek", "hsmctl key disable --filter 'tmp-*' --dry-run")
-@_key_selection
+@_add_key_selection
 @_pair_option
 @_bundle_option
 @changes
@@ -143,14 +150,14 @@ def disable_keys(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_disable(
-                _scope(choice, selection.names, bundle), selection.pick, seconds=choice.seconds
+                _change_scope(choice, selection.names, bundle), selection.pick, seconds=choice.seconds
             )
         ),
     )
 
 
 @verb("enable", "hsmctl key enable old-kek")
-@_key_selection
+@_add_key_selection
 @_pair_option
 @_bundle_option
 @changes
@@ -172,7 +179,7 @@ def enable_keys(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_enable(
-                _scope(choice, selection.names, bundle), selection.pick, seconds=choice.seconds
+                _change_scope(choice, selection.names, bundle), selection.pick, seconds=choice.seconds
             )
         ),
     )
@@ -235,15 +242,17 @@ def set_attributes(
 
     def plan() -> Plan:
         connection = session.connection
-        scope = _scope(choice, selection.names, bundle)
+        scope = _change_scope(choice, selection.names, bundle)
         cluster_id = scope.replicas[0].cluster_id
         if TRUSTED not in wanted or not cluster_id:
             return connection.use(KeyChange).plan_set(scope, selection.pick, wanted, seconds=choice.seconds)
         if len(wanted) > 1 or pair:
             why = "an admin sets it for one key, and the owner sets all other attributes"
             raise UsageError("trusted cannot be combined with other attributes or --pair", why, "run key set twice")
-        reach = AdminOptions(cluster=cluster_id, client=None, admin=admin, admin_key=planned_key(admin_key), bundle="")
-        access = reach.access(session, cluster_id, connection.console.speaker(cluster_id))
+        admin_options = AdminOptions(
+            cluster=cluster_id, client=None, admin=admin, admin_key=planned_key(admin_key), bundle=""
+        )
+        access = admin_options.access(session, cluster_id, connection.console.speaker(cluster_id))
         is_trusted = bool(wanted[TRUSTED])
         return connection.use(KeyTrust).plan(
             scope, selection.pick, access, is_trusted=is_trusted, seconds=choice.seconds
@@ -263,14 +272,14 @@ def rename_key(
     session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, bundle: str, *, pair: bool
 ) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    selection = _choose_keys(choice, (key,), "", _one_of_equal_keys, pair=pair)
+    selection = _choose_keys(choice, (key,), "", _resolve_allowing_duplicates, pair=pair)
     encoded = label.encode(errors="surrogateescape")
     return run_change(
         session,
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_rename(
-                _scope(choice, selection.names, bundle), selection.pick, encoded, seconds=choice.seconds
+                _change_scope(choice, selection.names, bundle), selection.pick, encoded, seconds=choice.seconds
             )
         ),
     )
@@ -283,7 +292,7 @@ def rename_key(
     "hsmctl key copy --replicate --from cluster-a2b3c4d5e6f --to cluster-b2b3c4d5e6f",
 )
 @click.argument("keys", type=Completed("key"), nargs=-1, metavar="[KEY]...")
-@click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)
+@click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER_HELP)
 @click.option("--from", "source", metavar="TOKEN", required=True, help="Cluster, HSM or token that holds the keys.")
 @click.option("--to", "target", metavar="TOKEN", required=True, help="Cluster, HSM or token to copy to.")
 @click.option("--cluster", cls=Rare, type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if one end is an HSM.")
@@ -337,10 +346,10 @@ def copy_keys(
         choice = replace(choice, cluster=source, name=None)
     if replicate:
         with choice.owner_named():
-            wanted = None
+            replicated_keys = None
             if keys or terms:
-                wanted = _choose_keys(choice, keys, terms)
-            return _replicate(session, options, wanted, (source, target), client, admin, crypto_user)
+                replicated_keys = _choose_keys(choice, keys, terms)
+            return _replicate(session, options, replicated_keys, (source, target), client, admin, crypto_user)
     if admin != ADMIN_NAME:
         raise UsageError("cannot use --admin", "it works only with --replicate", "add --replicate")
     if client:
@@ -351,7 +360,7 @@ def copy_keys(
         use_only_host(session, client, [Replica.implied(cluster_id)], crypto_user)
     with choice.owner_named():
         selection = _choose_keys(choice, keys, terms)
-    _token_of_all(choice, selection.names)
+    _apply_uri_token(choice, selection.names)
 
     def plan() -> Plan:
         source_end = _copy_end(session, source, cluster, crypto_user)
@@ -412,7 +421,7 @@ def rotate_key(
     name = choice.key_name(key)
 
     def plan() -> Plan:
-        scope = _scope(choice, [name], bundle)
+        scope = _change_scope(choice, [name], bundle)
         rotation = session.connection.use(KeyRotation)
         if rename_old is not None:
             return rotation.plan_in_place(scope, name, rename_old, seconds=choice.seconds)
@@ -421,18 +430,18 @@ def rotate_key(
     return run_change(session, options, plan)
 
 
-def _sharing_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Return the options of `share` and `unshare`."""
+def _add_sharing_options(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the arguments and options that `share` and `unshare` have in common."""
     _bundle_option(function)
-    click.option("--owner", metavar="USER", default="", help=_OWNER)(function)
+    click.option("--owner", metavar="USER", default="", help=_OWNER_HELP)(function)
     click.option("--with", "users", metavar="USER", multiple=True, required=True, help="Crypto user; can be repeated.")(
         function
     )
-    return _key_selection(function)
+    return _add_key_selection(function)
 
 
 @verb("share", "hsmctl key share tls-2027 --with web_cu", "hsmctl key share root-ca --with carol --bundle approve.json")
-@_sharing_options
+@_add_sharing_options
 @changes
 @with_token_options
 def share_keys(
@@ -450,7 +459,7 @@ def share_keys(
     Public keys need no sharing. Only the owner can still change, wrap, share or delete a key.
     """
     wanted = SharingWanted(users=users, shared=True, bundle=bundle)
-    return _change_sharing(session, _as_owner(choice, owner), options, keys, terms, wanted)
+    return _change_sharing(session, _choice_for_owner(choice, owner), options, keys, terms, wanted)
 
 
 @verb(
@@ -459,7 +468,7 @@ def share_keys(
     "hsmctl key unshare --filter 'app-*' --with old_cu --dry-run",
     rare=True,
 )
-@_sharing_options
+@_add_sharing_options
 @changes
 @with_token_options
 def unshare_keys(
@@ -474,11 +483,14 @@ def unshare_keys(
 ) -> int:
     """Stop sharing keys of a cluster with other crypto users. This uses cloudhsm-cli on a client host."""
     wanted = SharingWanted(users=users, shared=False, bundle=bundle)
-    return _change_sharing(session, _as_owner(choice, owner), options, keys, terms, wanted)
+    return _change_sharing(session, _choice_for_owner(choice, owner), options, keys, terms, wanted)
 
 
-def _as_owner(choice: TokenChoice, owner: str) -> TokenChoice:
-    """Choose the owner for sharing, which needs no token. Raise UsageError if a token is named too."""
+def _choice_for_owner(choice: TokenChoice, owner: str) -> TokenChoice:
+    """Return the choice for a sharing change, which needs no PKCS#11 token and logs in as --owner if given.
+
+    Raises UsageError if --owner is combined with --on, or with a different --crypto-user.
+    """
     if not owner:
         return replace(choice, needs_token=False)
     if choice.name:
@@ -489,17 +501,24 @@ def _as_owner(choice: TokenChoice, owner: str) -> TokenChoice:
 
 
 def _change_sharing(
-    session: Session, choice: TokenChoice, options: ChangeOptions, keys: Sequence[str], terms: str, typed: SharingWanted
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    keys: Sequence[str],
+    terms: str,
+    requested: SharingWanted,
 ) -> int:
-    wanted = replace(typed, users=tuple(dict.fromkeys(map(check_name, typed.users))), bundle=_bundle_path(typed.bundle))
+    wanted = replace(
+        requested, users=tuple(dict.fromkeys(map(check_name, requested.users))), bundle=_bundle_path(requested.bundle)
+    )
     with choice.owner_named():  # here the choice has the user of --owner
-        selection = _choose_keys(choice, keys, terms, _whole_key)
+        selection = _choose_keys(choice, keys, terms, _resolve_to_private_half)
         return run_change(
             session,
             options,
             lambda: selection.with_warnings(
                 session.connection.use(KeyShare).plan(
-                    _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
+                    _change_scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
                 )
             ),
         )
@@ -513,7 +532,12 @@ def _choose_keys(
     *,
     pair: bool = False,
 ) -> _Selection:
-    """Choose the keys by names or by filter; `pair` adds the other halves."""
+    """Build the selection from key names or from the filter `terms`; exactly one of them must be given.
+
+    Args:
+        key_named: Resolves one name to a key; `_resolve_name` by default.
+        pair: Also select the other half of each pair.
+    """
     if bool(names) == bool(terms.strip()):
         raise UsageError(
             "cannot choose keys",
@@ -524,15 +548,15 @@ def _choose_keys(
     warnings: list[str] = []
     pick: ChooseKeys
     if key_names:
-        pick = partial(_by_names, key_names, key_named or _one_key)
+        pick = partial(_keys_by_names, key_names, key_named or _resolve_name)
     else:
         pick = partial(_filter_keys, choice, KeyFilter(choice, terms, for_change=True), warnings)
     if pair:
-        pick = _with_halves(pick)
+        pick = _include_other_halves(pick)
     return _Selection(pick, key_names, warnings)
 
 
-def _by_names(
+def _keys_by_names(
     names: Sequence[KeyName], key_named: Callable[[KeyName, Sequence[Key]], Key], keys: Sequence[Key]
 ) -> list[Key]:
     """Return the key of each name, without repeats."""
@@ -540,10 +564,9 @@ def _by_names(
 
 
 def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
-    """Return the keys that the filter selects, by label; adds to `warnings`.
+    """Return the keys that the filter selects, sorted by label, and append its warnings to `warnings`.
 
-    Raises:
-        Conflict: It selects none because something is unknown, or because it names another owner.
+    Raises Conflict if nothing matches because some values are unknown, or because the filter names another owner.
     """
     matches = key_filter.matches(keys)
     if matches.warnings and not matches.keys:
@@ -558,46 +581,49 @@ def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str]
     return sorted(matches.keys, key=lambda key: (key.identity.label, key.identity))
 
 
-def _with_halves(pick: ChooseKeys) -> ChooseKeys:
-    """Return the same choice with the other half of each pair; raises Conflict if that is in doubt."""
+def _include_other_halves(pick: ChooseKeys) -> ChooseKeys:
+    """Extend `pick` to select both halves of each pair. It then raises Conflict if a half cannot be identified."""
 
-    def whole(keys: Sequence[Key]) -> list[Key]:
-        chosen = pick(keys)
-        for key in with_unknown_half(chosen, keys):
+    def pick_pairs(keys: Sequence[Key]) -> list[Key]:
+        selected = pick(keys)
+        for key in with_unknown_half(selected, keys):
             why = "nothing shows which keys form the pair"
             raise Conflict(f"cannot find the other half of {key.identity}", why, "name both halves, without --pair")
         # Public keys last: if the token refuses to change a private key, its pair stays whole.
         return sorted(
-            (*chosen, *other_halves(chosen, keys)), key=lambda key: key.identity.object_class is ObjectClass.PUBLIC
+            (*selected, *other_halves(selected, keys)), key=lambda key: key.identity.object_class is ObjectClass.PUBLIC
         )
 
-    return whole
+    return pick_pairs
 
 
-def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
+def _resolve_name(name: KeyName, keys: Sequence[Key]) -> Key:
     """Find the object with this name. Of several take the private or secret key, unless the name gives a class."""
     if name.uri.object_class is not None or sum(name.fits(key) for key in keys) == 1:
         return choose(name, keys, ())
     return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
 
 
-def _whole_key(name: KeyName, keys: Sequence[Key]) -> Key:
+def _resolve_to_private_half(name: KeyName, keys: Sequence[Key]) -> Key:
     """Find one key by its name; the public key of a pair stands for its private key."""
-    key = _one_key(name, keys)
+    key = _resolve_name(name, keys)
     if name.names_one_half:
         return key
     return group_of(key, keys).key
 
 
-def _one_of_equal_keys(name: KeyName, keys: Sequence[Key]) -> Key:
-    """Find one key by its name, or any of several that nothing distinguishes: a new label tells them apart."""
+def _resolve_allowing_duplicates(name: KeyName, keys: Sequence[Key]) -> Key:
+    """Find one key by its name, or the first of several indistinguishable keys.
+
+    Only `key rename` accepts the latter, because the new label makes the keys distinguishable.
+    """
     matching = [key for key in keys if name.fits(key)]
     if matching and name.uri.is_shared and name.uri.object_class:
         return matching[0]
-    return _one_key(name, keys)
+    return _resolve_name(name, keys)
 
 
-def _token_of_all(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
+def _apply_uri_token(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
     """Return the choice with the token that URIs name; raises UsageError if they name different ones."""
     for name in names:
         choice = choice.of(name.uri)
@@ -623,10 +649,10 @@ def _new_id(word: str) -> bytes:
     return key_id
 
 
-def _scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "") -> ChangeScope:
-    """Return the replicas to change, with the available backups."""
+def _change_scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "") -> ChangeScope:
+    """Describe where a change applies: the token, or the cluster with its account and usable backups."""
     connection = choice.session.connection
-    replicas = _token_of_all(choice, names).whole_cluster()
+    replicas = _apply_uri_token(choice, names).whole_cluster()
     cluster_id = replicas[0].cluster_id or None
     if cluster_id is None:
         return ChangeScope(replicas=replicas, cluster_id=None, account="", region="", names=names)
@@ -652,14 +678,19 @@ def _replicate(
     admin: str,
     crypto_user: str,
 ) -> int:
-    """Run `key copy --replicate`."""
+    """Run `key copy --replicate`.
+
+    Args:
+        selection: The keys to copy; None for all keys that the clone lacks.
+        ends: The values of --from and --to.
+    """
     connection = session.connection
 
     def plan() -> Plan:
         try:
             return plan_through_host()
         except NotServed as error:  # switching the host to one cluster would take it off the other
-            error.hint = _HOST_FOR_BOTH
+            error.hint = _HOST_FOR_BOTH_CLUSTERS_HINT
             raise
 
     def plan_through_host() -> Plan:
@@ -700,7 +731,7 @@ def _cluster_of(session: Session, name: str) -> str:
 
 
 def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str) -> CopyEnd:
-    """Return one end of a copy: a token of the context, an HSM, or the first HSM of a cluster."""
+    """Resolve --from or --to to a token of the context, an HSM, or the first HSM of a cluster."""
     connection = session.connection
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)
@@ -718,16 +749,18 @@ def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str
             + "; for an HSM or a cluster, give its id; for a cloned cluster, add --replicate",
         )
     if is_id(name):
-        owner = connection.account.only(name)
-        replicas = tuple(replica for replica in connection.key_replicas(owner, crypto_user) if not replica.absent)
+        owning_cluster = connection.account.only(name)
+        replicas = tuple(
+            replica for replica in connection.key_replicas(owning_cluster, crypto_user) if not replica.absent
+        )
     else:
-        owner = connection.account.only(cluster)
-        replicas = named(connection.key_replicas(owner, crypto_user), [name])
+        owning_cluster = connection.account.only(cluster)
+        replicas = named(connection.key_replicas(owning_cluster, crypto_user), [name])
     if not replicas:
         raise no_hsm_error()
     return CopyEnd(
         replica=as_crypto_user(replicas, crypto_user)[0],
-        cluster_id=owner.cluster_id,
+        cluster_id=owning_cluster.cluster_id,
         lab=connection.context.environment is ContextKind.LAB,
     )
 

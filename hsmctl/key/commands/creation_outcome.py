@@ -1,4 +1,8 @@
-"""What a command that creates a key says when it is cut short."""
+"""Tells the operator whether a new key exists when the command that creates it fails or is interrupted.
+
+The services record the progress of a creation in the object that `follow_creation` yields. The decorator here copies
+its `outcome` sentence to `session.out.risk`, which is printed with the error.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,10 @@ P = ParamSpec("P")
 
 
 def creates_key(function: Callable[Concatenate[Session, P], int]) -> Callable[Concatenate[Session, P], int]:
-    """Let a command say whether its key exists: after Ctrl-C, and after an error that came after the request."""
+    """Decorate a command so that it says whether its key exists after Ctrl-C or a late error.
+
+    An error is late if the request to create the key had already been sent.
+    """
 
     @functools.wraps(function)
     def call(session: Session, /, *values: P.args, **named: P.kwargs) -> int:
@@ -22,7 +29,7 @@ def creates_key(function: Callable[Concatenate[Session, P], int]) -> Callable[Co
             try:
                 return function(session, *values, **named)
             except Partial:
-                raise  # it says what exists
+                raise  # this error already says which keys exist
             except (HsmctlError, KeyboardInterrupt) as error:
                 if creation.label is not None or isinstance(error, KeyboardInterrupt):
                     session.out.risk = session.out.runnable(creation.outcome)

@@ -1,4 +1,8 @@
-"""`key data-key generate|decrypt`: keys for envelope encryption, like GenerateDataKey and Decrypt of KMS."""
+"""The commands `key data-key generate|decrypt`, for envelope encryption like KMS's GenerateDataKey and Decrypt.
+
+`KeyEncryption` creates a random data key and encrypts it with an AES key on the token, or decrypts it again. This file
+writes the encrypted key to --out, and the plain key only to the destination that --plaintext names.
+"""
 
 from __future__ import annotations
 
@@ -25,15 +29,15 @@ from hsmctl.key.commands.file_output import NEW_PATH, parse_hex
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.encryption import KeyEncryption
 
-_DASH = "-"
+_STDOUT_ARGUMENT = "-"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DataKeyFiles:
-    """Where a data key is; never its value."""
+    """The output of both commands: the files that hold a data key, but never its value."""
 
     key: str
-    """The key that protects it, as it was typed."""
+    """The name of the AES key that encrypts the data key, as the operator typed it."""
     bits: int
     encrypted: str
     """The file with the encrypted data key."""
@@ -42,7 +46,7 @@ class DataKeyFiles:
 
 
 def _plaintext_options(*, required: bool) -> Callable[[Callable[..., int]], Callable[..., int]]:
-    """The options that say where the plain key goes."""
+    """Return a decorator that adds --plaintext, --encoding and --aad to a command."""
 
     def add(function: Callable[..., int]) -> Callable[..., int]:
         for option in (
@@ -101,9 +105,9 @@ def generate_data_key(
     )
     write_output(out, NEW_FILE, encrypted)  # first, so that no data is encrypted with a key that cannot be recovered
     files = DataKeyFiles(key=key, bits=int(bits), encrypted=str(out), plaintext=plaintext)
-    code = _deliver(session, GENERATED, files, data_key, encoding)
+    code = _write_plain_key(session, GENERATED, files, data_key, encoding)
     options = {
-        "--plaintext": _DASH,
+        "--plaintext": _STDOUT_ARGUMENT,
         "--aad": aad or "",
         "--on": choice.name or "",
         "--crypto-user": choice.user,
@@ -128,14 +132,18 @@ def decrypt_data_key(
         choice.single_token(name.uri), name, encrypted, parse_hex("--aad", aad), seconds=choice.seconds
     )
     files = DataKeyFiles(key=key, bits=8 * len(data_key), encrypted=file, plaintext=plaintext)
-    return _deliver(session, DECRYPTED, files, data_key, encoding)
+    return _write_plain_key(session, DECRYPTED, files, data_key, encoding)
 
 
 def _check_destination(session: Session, plaintext: str | None, encoding: str, *others: Path) -> None:
-    """Refuse a place that cannot take the plain key, before the token is used."""
+    """Refuse an unsuitable --plaintext destination before the token is used.
+
+    Args:
+        others: The command's other output files.
+    """
     if plaintext is None:
         return
-    if plaintext != _DASH:
+    if plaintext != _STDOUT_ARGUMENT:
         check_outputs((Path(plaintext), NEW_SECRET), *((path, NEW_FILE) for path in others))
     elif STANDARD_OUTPUT in others:
         raise UsageError("--plaintext -", "standard output already holds the encrypted key", "--out FILE")
@@ -145,9 +153,14 @@ def _check_destination(session: Session, plaintext: str | None, encoding: str, *
         raise UsageError("--plaintext -", "standard output then holds only the key", "omit -o, or --plaintext FILE")
 
 
-def _deliver(session: Session, view: View[DataKeyFiles], files: DataKeyFiles, data_key: bytes, encoding: str) -> int:
-    """Write the plain key where it was asked for, and nowhere else."""
-    if files.plaintext == _DASH:
+def _write_plain_key(
+    session: Session, view: View[DataKeyFiles], files: DataKeyFiles, data_key: bytes, encoding: str
+) -> int:
+    """Write the plain key to its destination, if any, show the result, and return the exit code.
+
+    If the key goes to standard output, nothing else is printed there.
+    """
+    if files.plaintext == _STDOUT_ARGUMENT:
         session.out.write(_as_text(data_key, encoding))
         return ExitCode.OK
     if files.plaintext is not None:
@@ -162,14 +175,14 @@ def _as_text(data_key: bytes, encoding: str) -> str:
     return base64.b64encode(data_key).decode()
 
 
-def _lines(files: DataKeyFiles, _: Page) -> Iterator[str]:
+def _result_lines(files: DataKeyFiles, _: Page) -> Iterator[str]:
     yield f"{Mark.REPORTED.glyph} {files.encrypted}: {files.bits}-bit data key, encrypted with {files.key}"
     if files.plaintext:
         yield f"{Mark.REPORTED.glyph} {files.plaintext}: the plain key; delete this file after use"
 
 
 def _view(schema: str) -> View[DataKeyFiles]:
-    return View(schema=schema, document=DataKeyFiles, lines=_lines, names=lambda files: [files.encrypted])
+    return View(schema=schema, document=DataKeyFiles, lines=_result_lines, names=lambda files: [files.encrypted])
 
 
 GENERATED = _view("key.data-key.generate@1")

@@ -1,4 +1,8 @@
-"""`key encrypt|decrypt`: encrypt and decrypt files or standard input with a key on a token."""
+"""The commands `key encrypt` and `key decrypt`, for a file or standard input and a key on a token.
+
+This file collects the options in a `CipherOptions`, streams the input through `KeyEncryption`, and writes the output
+file. Other key commands reuse its options for OAEP and AES-GCM.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The input files of key commands, read within a size limit or as a stream, and within the time limit."""
+"""Reads the input files of key commands, or standard input for `-`, within the command's time limit.
+
+`read_all` is for small files such as keys and certificates, and has a size limit. `read_parts` streams data of any size
+that is to be signed, encrypted or decrypted, in chunks of `PIECE` bytes.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +29,14 @@ _KEY_FILE_LIMIT = 256 * 1024
 def read_all(path: str, what: str, seconds: float) -> bytes:
     """Read a whole file, or standard input for `-`.
 
-    Raises:
-        UsageError: The content is longer than the limit, or damaged.
-        Conflict, Unreachable: As in `read_parts`.
+    Raises UsageError if the content is longer than the limit, or damaged.
+
+    Raises Conflict if the file cannot be read.
+
+    Raises Unreachable if it has not ended after `seconds`.
+
+    Args:
+        what: The kind of content, such as "certificate", for error messages and the format check.
     """
     data = at_most(read_parts(path, seconds), _KEY_FILE_LIMIT)
     if len(data) > _KEY_FILE_LIMIT:
@@ -35,12 +44,12 @@ def read_all(path: str, what: str, seconds: float) -> bytes:
             f"{what} {path}", f"it is longer than {_KEY_FILE_LIMIT:,} bytes", "check that it is the right file"
         )
     if path != "-":
-        _check_whole(data, path, what)
+        _check_not_damaged(data, path, what)
     return data
 
 
-def _check_whole(data: bytes, path: str, what: str) -> None:
-    """The parsers that follow do not know the name of the file."""
+def _check_not_damaged(data: bytes, path: str, what: str) -> None:
+    """Raise UsageError for damaged PEM or DER here, because the later parsers cannot name the file."""
     if b"-----BEGIN " in data and not data.lstrip().startswith((b"{", b"[")):
         pem_blocks(data, path)
     if what in ("certificate", "request") and not file_parts(data):
@@ -57,10 +66,10 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
     """
     deadline = time.monotonic() + seconds
     try:
-        with _opened(path) as stream:
+        with _open_input(path) as stream:
             while part := _next_part(stream, deadline):
                 yield part
-                if len(part) < PIECE:  # a terminal would wait for a second end
+                if len(part) < PIECE:  # on a terminal, another read would wait for a second Ctrl-D
                     return
     except TimeoutError:
         source = "standard input" if path == "-" else path
@@ -70,7 +79,10 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
 
 
 def time_for(path: str, seconds: float) -> float:
-    """The time limit for streaming a file: the typed one, or the default and a second for each MiB."""
+    """Return the time limit for streaming a file: `seconds`, plus one second for each MiB.
+
+    Nothing is added if the operator has set the time limit.
+    """
     with suppress(OSError):
         if current_limit().typed is None:
             status = os.fstat(0) if path == "-" else Path(path).stat()
@@ -96,7 +108,7 @@ def _next_part(stream: BinaryIO, deadline: float) -> bytes:
 
 
 @contextmanager
-def _opened(path: str) -> Iterator[BinaryIO]:
+def _open_input(path: str) -> Iterator[BinaryIO]:
     if path == "-":
         yield sys.stdin.buffer
         return

@@ -1,4 +1,9 @@
-"""The output files of key commands: exported keys and certificates, encrypted data and derived secrets."""
+"""Writes the output files of key commands, and defines the result that those commands then show.
+
+`KeyWritten` describes an exported key, certificate or request, which may also go to standard output. `DataMade`
+describes a file of encrypted data, decrypted data or a derived secret. No file is overwritten, and files with secrets
+are readable only by their owner.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.view import Page, View
 from hsmctl.token.rules.key_name import name_in_result
 
-_BINARY = "der"
+_BINARY_ENCODING = "der"
 
 NEW_PATH = OutputPath(NEW_FILE, dir_okay=False)
 """The type of an option for an output file."""
@@ -54,7 +59,7 @@ def write_or_return(key: str, encoding: str, out: Path | None, data: bytes) -> K
     """
     if out is not None:
         return write_file(key, encoding, out, data)
-    if encoding == _BINARY:
+    if encoding == _BINARY_ENCODING:
         raise UsageError(f"--format {encoding}", "binary output needs a file", "--out FILE")
     return KeyWritten(key=key, format=encoding, written_to="", bytes=len(data), text=data.decode())
 
@@ -71,11 +76,11 @@ def write_file(key: str, encoding: str, out: Path, data: bytes, *, secret: bool 
 
 
 def written_view(schema: str) -> View[KeyWritten]:
-    """The output of these commands."""
-    return View(schema=schema, document=KeyWritten, lines=_lines, names=_names)
+    """Return the view that prints a `KeyWritten`; `schema` names its JSON schema."""
+    return View(schema=schema, document=KeyWritten, lines=_lines, names=_written_names)
 
 
-def _names(written: KeyWritten) -> list[str]:
+def _written_names(written: KeyWritten) -> list[str]:
     return [written.written_to or written.key]
 
 
@@ -94,7 +99,7 @@ class DataMade:
     """The result of a key operation, written to a file."""
 
     key: str
-    """As it was typed."""
+    """The name of the key, as the operator typed it."""
     algorithm: str
     written_to: str
     bytes: int
@@ -127,9 +132,9 @@ def parse_hex(option: str, text: str) -> bytes:
 
 
 def data_view(schema: str) -> View[DataMade]:
-    """The output of these commands."""
-    return View(schema=schema, document=DataMade, lines=_made_lines, names=lambda written: [written.written_to])
+    """Return the view that prints a `DataMade`; `schema` names its JSON schema."""
+    return View(schema=schema, document=DataMade, lines=_data_file_lines, names=lambda written: [written.written_to])
 
 
-def _made_lines(written: DataMade, _: Page) -> Iterator[str]:
+def _data_file_lines(written: DataMade, _: Page) -> Iterator[str]:
     yield f"{Mark.REPORTED.glyph} {written.written_to}: {written.bytes:,} bytes, {written.algorithm} with {written.key}"
