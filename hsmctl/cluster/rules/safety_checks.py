@@ -349,12 +349,14 @@ def equal_counts(
     if uncounted_ids := {*active_ids} - counts.keys():
         return _unknown_without_count(base, uncounted_ids)
     gaps = present_gaps(counts, now)
-    last_counts = latest_together(recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now))
-    counts_text = ", ".join(f"{hsm_id} {count}" for hsm_id, count in sorted(last_counts.items()))
+    recent_samples = recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now)
+    last_counts = latest_together(recent_samples)
     if any(gap.size for _, gap in gaps):
-        return replace(base, why=counts_text)
+        if len({*last_counts.values()}) == 1:  # the gap opened after the last minute that all HSMs share
+            last_counts = latest(recent_samples)
+        return replace(base, why=_counts_text(last_counts))
     if any(gap.is_doubtful and (can_wait or gap.smallest == 1) for _, gap in gaps):
-        return replace(base, unknown=True, why=f"CloudWatch has too few counts to compare: {counts_text}")
+        return replace(base, unknown=True, why=f"CloudWatch has too few counts to compare: {_counts_text(last_counts)}")
     smallest = max(gap.smallest for _, gap in gaps)
     most_keys = max(last_counts.values())
     if smallest == 1 and min(last_counts.values()) == most_keys:
@@ -481,6 +483,10 @@ def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -
     """Return all counts of those of these HSMs that still report."""
     reporting = latest(recent(samples, now))
     return by_minute(samples, sorted(hsm_id for hsm_id in hsm_ids if hsm_id in reporting))
+
+
+def _counts_text(counts: Mapping[str, int]) -> str:
+    return ", ".join(f"{hsm_id} {count}" for hsm_id, count in sorted(counts.items()))
 
 
 def _unknown_without_count(base: Precondition, hsm_ids: Collection[str]) -> Precondition:
