@@ -1,4 +1,7 @@
-"""Keeps plans from deleting the only HSM that a client reaches, and warns of new HSMs that a client cannot reach."""
+"""Keeps plans from deleting the only HSM that a client reaches, and warns of new HSMs that a client cannot reach.
+
+`net` finds out which HSMs and zones each client reaches (a `ClientPath`). This file adds the result to the plans.
+"""
 
 from __future__ import annotations
 
@@ -26,31 +29,33 @@ from hsmctl.net.rules.last_path import ClientPath, no_client_cut_off
 
 @dataclass(frozen=True, kw_only=True)
 class _ReachInputs(Inputs):
+    """What a plan stores so that the check can be repeated."""
+
     leaving: tuple[str, ...]
     """The HSM of the step, and those that later steps delete."""
 
 
 class ReachCheck(Service):
-    """Checks when a change of HSMs is planned, and again before each deletion."""
+    """Checks the clients' network paths when a change of HSMs is planned, and again before each deletion."""
 
     def blocked_zones(self, cluster: Cluster) -> Mapping[str, int]:
-        """By zone, how many clients could not reach a new HSM there."""
+        """Count for each zone the clients that could not reach a new HSM there."""
         return Counter(zone for path in self._paths_to_all_zones(cluster) for zone in path.blocked_zones)
 
     def add_reach_check(self, plan: Plan, waivers: Waivers) -> Plan:
-        """The plan with the check as a precondition of each deletion, and with warnings about its new HSMs."""
+        """Add the check to each deletion of the plan, and a warning for each new HSM that a client cannot reach."""
         cluster = self.account.cluster(plan.cluster_id or "")
         new_zones = _new_zones(plan.steps)
-        if not new_zones and not any(_needs_check(cluster, _leaving(step, plan), ()) for step in plan.steps):
+        if not new_zones and not any(_needs_check(cluster, _leaving_hsm_ids(step, plan), ()) for step in plan.steps):
             return plan
         if new_zones:
             paths = self._paths_to_all_zones(cluster)
         else:
             paths = self.use(ClientPaths).of_cluster(cluster)
-        all_leaving = [hsm_id for step in plan.steps for hsm_id in _leaving(step, plan)]
+        all_leaving = [hsm_id for step in plan.steps for hsm_id in _leaving_hsm_ids(step, plan)]
         steps = list(plan.steps)
         for index, step in enumerate(plan.steps):
-            leaving = _leaving(step, plan)
+            leaving = _leaving_hsm_ids(step, plan)
             zones = _new_zones(plan.steps[:index])
             if paths and leaving and _needs_check(cluster, all_leaving, zones):
                 remaining = remaining_hsms(cluster, all_leaving)
@@ -59,15 +64,15 @@ class ReachCheck(Service):
         return replace(plan, steps=tuple(steps), warnings=(*plan.warnings, *_zone_warnings(cluster, paths, new_zones)))
 
     def added_to(self, playbook: Playbook) -> Playbook:
-        """The playbook for clusters with the reader of this check, which every deletion gets that lacks it."""
-        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._read, _upgraded)
+        """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
+        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._recheck, _add_missing_check)
 
     def _paths_to_all_zones(self, cluster: Cluster) -> list[ClientPath]:
-        """The choice of zones and the check of the plan share one reading of the network."""
+        """Read the clients' paths to every zone of the cluster, once for the choice of zones and for the check."""
         read = partial(self.use(ClientPaths).of_cluster, cluster, cluster.subnets)
         return self.account.once(("paths to all zones", cluster.cluster_id), read)
 
-    def _read(self, planned: Precondition, results: StepResults) -> Precondition:
+    def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
         cluster = self.account.cluster(results["cluster_id"])
         leaving = _ReachInputs.of(planned.inputs).leaving
         if planned.waived or not _needs_check(cluster, leaving, ()):
@@ -77,17 +82,22 @@ class ReachCheck(Service):
 
 
 def _needs_check(cluster: Cluster, leaving: Sequence[str], new_zones: Sequence[str]) -> bool:
-    """Whether clients can use the cluster before and after a removal; parking has a waiver of its own."""
+    """Return whether clients can use an HSM that is removed, and the cluster is meant to serve them afterwards.
+
+    Removing every HSM is an intended outage, which has a waiver of its own. `new_zones` are the zones in which the plan
+    adds HSMs before the removal.
+    """
     usable_ids = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
     return has_keys(cluster) and not usable_ids.isdisjoint(leaving) and bool(usable_ids - {*leaving} or new_zones)
 
 
-def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:
+def _leaving_hsm_ids(step: Step, plan: Plan) -> tuple[str, ...]:
+    """Return the HSMs that this step and the later ones delete; none for another kind of step."""
     return tuple(deletion.hsm for deletion in deletions_from(step, plan))
 
 
 def _new_zones(steps: Sequence[Step]) -> list[str]:
-    """The zones in which these steps create an HSM with a new address."""
+    """Return the zones in which these steps create an HSM with a new address."""
     creations = (HsmCreation.of(step.inputs) for step in steps if step.action == ClusterAction.CREATE_HSM)
     return sorted({creation.zone for creation in creations if not creation.address})
 
@@ -95,10 +105,11 @@ def _new_zones(steps: Sequence[Step]) -> list[str]:
 def _zone_warnings(cluster: Cluster, paths: Sequence[ClientPath], zones: Sequence[str]) -> Iterator[str]:
     for zone in zones:
         if blocked_paths := [path for path in paths if zone in path.blocked_zones]:
-            first = blocked_paths[0]
+            first_path = blocked_paths[0]
             names = some([path.client for path in blocked_paths])
-            explain = Command("net explain", cluster=cluster.cluster_id, options={"--client": first.client})
-            yield f"{names} will not reach a new HSM in {zone}: {first.blocked_zones[zone]}; for the fix see " + explain
+            explain = Command("net explain", cluster=cluster.cluster_id, options={"--client": first_path.client})
+            why = first_path.blocked_zones[zone]
+            yield f"{names} will not reach a new HSM in {zone}: {why}; for the fix see " + explain
 
 
 def _with_check(step: Step, check: Precondition, leaving: tuple[str, ...]) -> Step:
@@ -106,5 +117,6 @@ def _with_check(step: Step, check: Precondition, leaving: tuple[str, ...]) -> St
     return replace(step, preconditions=(*step.preconditions, stored_check))
 
 
-def _upgraded(step: Step, plan: Plan) -> Step:
-    return _with_check(step, no_client_cut_off(plan.target, (), (), ()), _leaving(step, plan))
+def _add_missing_check(step: Step, plan: Plan) -> Step:
+    """Add the check to a deletion that was planned without it. The paths are read just before the deletion."""
+    return _with_check(step, no_client_cut_off(plan.target, (), (), ()), _leaving_hsm_ids(step, plan))

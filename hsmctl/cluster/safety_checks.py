@@ -1,4 +1,8 @@
-"""Reads the data for the safety checks and runs them, when a change is planned and again before each step."""
+"""Reads the data for the safety checks and runs them, when a change is planned and again before each step.
+
+The checks themselves are in `rules/safety_checks.py`. Each returns a `Precondition`, which a plan stores. A *reader*
+is the function that repeats a stored precondition with new data.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,7 @@ class SafetyChecks(Service):
     """The safety checks of one region."""
 
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
-        """Run the checks for deleting HSMs."""
+        """Run the checks for deleting HSMs. The last HSM of a cluster also needs a backup and the CA's certificate."""
         checks = list(_ALWAYS)
         samples: Outcome[Samples] = Ok({})
         if safety_checks.has_keys(cluster):
@@ -59,7 +63,7 @@ class SafetyChecks(Service):
     def before_all(
         self, cluster: Cluster, *keys: SafetyCheck, waivers: Waivers, leaving: frozenset[str] = frozenset()
     ) -> tuple[Precondition, ...]:
-        """Run these checks for the whole cluster; the health of HSMs in `leaving` is ignored."""
+        """Run the checks named by `keys` for the whole cluster. The health of the HSMs in `leaving` is ignored."""
         removal = Removal(hsm_ids=leaving, keep={})
         samples: Outcome[Samples] = Ok({})
         if SafetyCheck.COUNTS in keys:
@@ -67,17 +71,20 @@ class SafetyChecks(Service):
         return tuple(self._run_check(key, cluster, removal, samples, waivers) for key in keys)
 
     def readers(self) -> Mapping[str, Reader]:
-        """Return the readers that repeat each check before a step; higher areas add those for keys and paths."""
+        """Return the reader of each check. `sync` and `access` add the readers for last copies and for clients."""
         recheck = partial(self._recheck, self.clock.now())
         return {str(key): recheck for key in SafetyCheck if key not in _CHECKED_ELSEWHERE}
 
     def counts(self, cluster: Cluster) -> Precondition:
-        """Check that all ACTIVE HSMs hold the same number of token keys, apart from those on their way."""
+        """Check that all ACTIVE HSMs hold the same number of token keys, apart from keys being copied."""
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.clock.now(), can_wait=True)
 
     def caught_up(self, cluster: Cluster, replaced: str, remaining: Sequence[str]) -> Precondition:
-        """Check that the HSMs which joined hold as many token keys as those that remain."""
+        """Check that the new HSM of a replacement holds as many token keys as the `remaining` HSMs.
+
+        Every ACTIVE HSM that is neither `replaced` nor `remaining` counts as new.
+        """
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         new_ids = [hsm_id for hsm_id in active_ids if hsm_id not in (replaced, *remaining)]
         old_ids = [hsm_id for hsm_id in active_ids if hsm_id in remaining]
@@ -98,7 +105,10 @@ class SafetyChecks(Service):
         return isinstance(unhealthy, Ok) and hsm.hsm_id in unhealthy.value
 
     def _recheck(self, started: datetime, precondition: Precondition, results: StepResults) -> Precondition:
-        """Check the precondition again, for an operation that was started or resumed at this time."""
+        """Check a precondition again with new data, and apply the operator's waiver if it still fits.
+
+        `started` is when the operation was started or resumed; a check that awaits counts needs newer ones.
+        """
         clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:
             raise Conflict(
@@ -117,13 +127,16 @@ class SafetyChecks(Service):
                 samples = self._key_counts(clusters[0])
         rechecked = safety_checks.with_old_counts(self._run_check(key, clusters[0], removal, samples, {}), late_ids)
         if rechecked.waiver == LAST_COPY_WAIVER and precondition.waiver != LAST_COPY_WAIVER:
-            return rechecked  # the reason was given for unknown counts
+            return rechecked  # the operator accepted unknown counts, not the loss of keys
         if rechecked.unknown:
             return rechecked.waived_by(precondition.waived or precondition.inputs.get(AWAITS_COUNTS, ""))
         return rechecked.waived_by(precondition.waived)
 
     def _await_counts(self, cluster: Cluster, since: datetime) -> tuple[Outcome[Samples], Sequence[str]]:
-        """Wait for a key count of each working HSM from after `since`; return the counts and the HSMs without one."""
+        """Wait up to ten minutes until each healthy HSM has a key count from after `since`.
+
+        Return the counts, and the HSMs whose counts are still older.
+        """
         working_ids = {hsm.hsm_id for hsm in cluster.active_hsms}
         unhealthy = self.unhealthy(cluster)
         if isinstance(unhealthy, Ok):

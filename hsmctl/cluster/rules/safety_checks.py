@@ -1,8 +1,11 @@
 """Safety checks before HSMs are removed, clusters deleted or migrated; each says how to fix what it finds.
 
-Each check runs when a change is planned and again just before each removal. Data that cannot be read makes the result
-unknown, and an unknown result refuses the change. Sources: user guide (custom key stores, backups, HSM metrics), KMS
-developer guide (a key store needs two ACTIVE HSMs in two zones).
+Each check returns a `Precondition`. It runs when a change is planned and again just before each removal. Data that
+cannot be read makes the result unknown, and an unknown result refuses the change. `samples` are always CloudWatch's
+counts of token keys, by HSM.
+
+Sources: user guide (custom key stores, backups, HSM metrics), KMS developer guide (a key store needs two ACTIVE HSMs in
+two zones).
 """
 
 from __future__ import annotations
@@ -67,7 +70,7 @@ class Removal:
         return counts
 
     def takes_active(self, cluster: Cluster) -> bool:
-        """Return whether fewer HSMs are ACTIVE afterwards; an HSM that AWS could not create can always be removed."""
+        """Return whether an ACTIVE HSM is removed, either by its id or because its zone keeps fewer HSMs."""
         names_active_hsm = any(hsm.hsm_id in self.hsm_ids for hsm in cluster.active_hsms)
         return names_active_hsm or sum(self.left(cluster).values()) < len(cluster.active_hsms)
 
@@ -179,7 +182,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
 
 def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: datetime) -> Precondition:
-    """Check that the cluster has a recent READY backup: without HSMs its keys exist only there."""
+    """Check that the cluster has a recent READY backup. Without HSMs, its keys exist only in backups."""
     base = Precondition(
         key=SafetyCheck.BACKUP,
         what=f"there is a READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
@@ -222,7 +225,10 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
 
 
 def ca_located(location: Outcome[str]) -> Precondition:
-    """Check that the customer CA's certificate is where the context says: clients of a restored cluster need it."""
+    """Check that the customer CA's certificate can be found, because clients of a restored cluster need it.
+
+    `location` is the description of the certificate's file, or the error of reading it.
+    """
     base = Precondition(
         key=SafetyCheck.CUSTOMER_CA,
         what="the customer CA's certificate is available",
@@ -237,13 +243,16 @@ def ca_located(location: Outcome[str]) -> Precondition:
 
 
 def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str]]) -> Precondition:
-    """Check that no remaining HSM is DEGRADED or unhealthy: CloudHSM replaces such an HSM itself, at the same time."""
+    """Check that no remaining HSM is DEGRADED or unhealthy, because CloudHSM may replace it during the change.
+
+    `unhealthy` has the ids of the HSMs that CloudWatch reports as unhealthy.
+    """
     remaining = [hsm for hsm in cluster.hsms if hsm.hsm_id not in leaving.hsm_ids and not hsm.creation_failed]
     findings = [f"{hsm.hsm_id} is degraded" for hsm in remaining if hsm.state is HsmState.DEGRADED]
-    which = "remaining HSM" if leaving.hsm_ids else "HSM"
+    noun = "remaining HSM" if leaving.hsm_ids else "HSM"
     base = Precondition(
         key=SafetyCheck.HEALTHY,
-        what=f"no {which} is degraded or unhealthy",
+        what=f"no {noun} is degraded or unhealthy",
         problem="an HSM is degraded or unhealthy",
         holds=not findings,
         inputs=leaving.inputs,
@@ -253,7 +262,7 @@ def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str
     if isinstance(unhealthy, Failed):
         # The HSM's state shows the problem too, so a failure to read CloudWatch is reported and does not refuse.
         why = "; ".join((*findings, f"CloudWatch could not be read: {unhealthy.error.why}"))
-        return replace(base, what=f"no {which} is degraded", unknown=not findings, why=why)
+        return replace(base, what=f"no {noun} is degraded", unknown=not findings, why=why)
     unhealthy_ids = unhealthy.value & {hsm.hsm_id for hsm in remaining}
     findings += [f"CloudWatch reports {hsm_id} as unhealthy" for hsm_id in sorted(unhealthy_ids)]
     return replace(base, holds=not findings, why=", ".join(findings))
@@ -302,7 +311,10 @@ def has_keys(cluster: Cluster) -> bool:
 
 
 def has_keys_on_hsms(cluster: Cluster) -> bool:
-    """Return whether an HSM can hold keys; not if AWS could create none, as after the restore of a damaged backup."""
+    """Return whether the cluster is activated and has an HSM that AWS could create.
+
+    After the restore of a damaged backup, a cluster has only HSMs whose creation failed.
+    """
     return has_keys(cluster) and any(not hsm.creation_failed for hsm in existing_hsms(cluster))
 
 
@@ -318,16 +330,17 @@ def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
 
 
 def unreadable(base: Precondition, failed: Failed) -> Precondition:
-    """Return the check with the result unknown, because its data could not be read."""
+    """Return the check `base` with the result unknown, and with the failed read as its reason."""
     return replace(base, holds=False, unknown=True, why=str(failed.error))
 
 
 def equal_counts(
     active_ids: Sequence[str], samples: Outcome[Samples], now: datetime, *, can_wait: bool = False
 ) -> Precondition:
-    """Check that no ACTIVE HSM is behind another by more token keys than those on their way explain.
+    """Check that the ACTIVE HSMs hold the same number of token keys, apart from keys that AWS is still copying.
 
-    The first counts of a new HSM show only large gaps on a busy cluster; a step that `can_wait` waits for more.
+    On a busy cluster, the first few counts of a new HSM show only large gaps. With `can_wait` the result is then
+    unknown, so that a waiting step asks again. Without it the check passes, and says which gaps it can miss.
     """
     base = Precondition(
         key=SafetyCheck.COUNTS,
@@ -357,19 +370,19 @@ def equal_counts(
         return replace(base, why=_counts_text(last_counts))
     if any(gap.is_doubtful and (can_wait or gap.smallest == 1) for _, gap in gaps):
         return replace(base, unknown=True, why=f"CloudWatch has too few counts to compare: {_counts_text(last_counts)}")
-    smallest = max(gap.smallest for _, gap in gaps)
+    smallest_visible_gap = max(gap.smallest for _, gap in gaps)
     most_keys = max(last_counts.values())
-    if smallest == 1 and min(last_counts.values()) == most_keys:
+    if smallest_visible_gap == 1 and min(last_counts.values()) == most_keys:
         return replace(base, holds=True, why=f"{most_keys} each")
     why = f"about {most_keys} each"
-    if smallest > 1:
-        why += f"; the counts can miss a gap of fewer than {smallest:,} keys"
+    if smallest_visible_gap > 1:
+        why += f"; the counts can miss a gap of fewer than {smallest_visible_gap:,} keys"
     what = "no ACTIVE HSM stays behind in its number of token keys"
-    return replace(base, what=what, holds=True, unknown=smallest > 1, why=why)
+    return replace(base, what=what, holds=True, unknown=smallest_visible_gap > 1, why=why)
 
 
 def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[Samples], now: datetime) -> Precondition:
-    """Check that no new HSM is behind one of the old ones."""
+    """Check that each HSM that has joined (`new_ids`) holds as many token keys as each that stays (`old_ids`)."""
     base = Precondition(
         key=SafetyCheck.COUNTS,
         what="the new HSM holds as many token keys as the others",
@@ -394,7 +407,7 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
 
 
 def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples], now: datetime) -> Precondition:
-    """Check that no removed HSM is ahead of all remaining ones: it would hold the last copy of some keys.
+    """Check that no removed HSM has more keys than every remaining HSM. It would hold the last copy of some keys.
 
     --allow-unequal waives this only if the keys could not be counted, never if the counts show a last copy.
     """
@@ -423,11 +436,11 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     counts = _current_counts(samples.value, removed | remaining, now)
     uncounted_ids = (removed | remaining) - counts.keys()
     fuller_hsms = []
-    smallest = 1
-    # One that has stopped reporting is judged by its last counts.
+    smallest_visible_gap = 1
+    # An HSM that has stopped reporting is judged by its last counts.
     for hsm_id, own_counts in by_minute(samples.value, sorted(removed & latest(samples.value).keys())).items():
         gaps = [present_gap(own_counts, counts[other_id], now) for other_id in remaining & counts.keys()]
-        smallest = max([smallest, *(gap.smallest for gap in gaps)])
+        smallest_visible_gap = max([smallest_visible_gap, *(gap.smallest for gap in gaps)])
         if lead := min((gap.size for gap in gaps), default=0):
             count = latest(samples.value)[hsm_id]
             fuller_hsms.append(f"{hsm_id} holds {count}, the others {count - lead}")
@@ -444,13 +457,18 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
     if uncounted_ids:
         return _unknown_without_count(uncounted, uncounted_ids)
-    if smallest > 1:
-        return replace(base, holds=True, unknown=True, why=f"the counts can miss a gap of fewer than {smallest:,} keys")
+    if smallest_visible_gap > 1:
+        why = f"the counts can miss a gap of fewer than {smallest_visible_gap:,} keys"
+        return replace(base, holds=True, unknown=True, why=why)
     return replace(base, holds=True)
 
 
 def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondition:
-    """Return the planned `most_keys_remain` where only counts can show a last copy: they may predate a loss."""
+    """Make a planned `most_keys_remain` wait for new counts before the deletion.
+
+    This is for keys that nobody lists. Only counts can show their loss, and the counts of the plan may be older than
+    the loss. `unchecked_reason` is the operator's reason for going on if no new counts arrive; it may be empty.
+    """
     new_counts = "CloudWatch to count the keys again, which takes a few minutes"
     check = replace(check, inputs={**check.inputs, AWAITS_COUNTS: unchecked_reason, WAITS_FOR: new_counts})
     if not check.holds:
@@ -466,7 +484,7 @@ def counted_before(since: datetime, hsm_ids: Collection[str], samples: Samples, 
 
 
 def with_old_counts(check: Precondition, hsm_ids: Sequence[str]) -> Precondition:
-    """Return the result of `most_keys_remain` if the counts of these HSMs are older than the operation."""
+    """Turn a passed `most_keys_remain` into unknown if the counts of `hsm_ids` are older than the operation."""
     if not hsm_ids or not check.holds:
         return check
     return replace(
@@ -480,7 +498,7 @@ def with_old_counts(check: Precondition, hsm_ids: Sequence[str]) -> Precondition
 
 
 def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -> Mapping[str, CountsByMinute]:
-    """Return all counts of those of these HSMs that still report."""
+    """Return the counts of these HSMs by minute. An HSM without a count in the last 15 minutes is left out."""
     reporting = latest(recent(samples, now))
     return by_minute(samples, sorted(hsm_id for hsm_id in hsm_ids if hsm_id in reporting))
 
