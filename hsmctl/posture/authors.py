@@ -1,4 +1,8 @@
-"""Finds out who made the changes between two snapshots, from the timeline of each cluster."""
+"""Finds out who made the changes that `posture diff` has found between two snapshots.
+
+It searches each cluster's timeline, which merges CloudTrail and the audit logs, and CloudTrail's events of IAM.
+Somebody counts as an author only if their event names the changed object.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from hsmctl.status.rules.timeline import TimelineEvent
 from hsmctl.status.timeline import HISTORY, Timelines
 
 _MOST_PRINCIPALS = 20
-"""Each takes a request, and CloudTrail allows two a second."""
+"""The most IAM users and roles that are looked up. Each takes a request, and CloudTrail allows two a second."""
 
 
 class ChangeAuthors(Service):
@@ -24,54 +28,63 @@ class ChangeAuthors(Service):
     def find(
         self, changes: Sequence[SnapshotChange], before: PostureSnapshot, after: PostureSnapshot
     ) -> tuple[Mapping[str, str], tuple[str, ...]]:
-        """Who changed each object, by its name, and what could not be read to find it out."""
+        """Return the authors by the name of each changed object, and a line for each source that could not be read."""
         since = max(before.at, after.at - HISTORY)
-        clusters = dict.fromkeys(each.scope for each in changes if each.scope != after.account)
-        events, unread = self._events(clusters, since, after.at)
-        known = {change.name: _joined(each.who for each in events if _is_about(each, change)) for change in changes}
-        in_iam, unread_iam = self._in_iam(changes, since, after.at)
-        return {**known, **in_iam}, (*unread, *unread_iam)
+        clusters = dict.fromkeys(change.scope for change in changes if change.scope != after.account)
+        events, unread = self._read_events(clusters, since, after.at)
+        authors = {
+            change.name: _join_callers(event.who for event in events if _is_about(event, change)) for change in changes
+        }
+        iam_authors, unread_iam = self._find_iam_authors(changes, since, after.at)
+        return {**authors, **iam_authors}, (*unread, *unread_iam)
 
-    def _events(
+    def _read_events(
         self, clusters: Iterable[str], since: datetime, until: datetime
     ) -> tuple[list[TimelineEvent], list[str]]:
-        """What succeeded in these clusters, latest first, and what could not be read."""
+        """Return the successful events of these clusters, latest first, and the sources that could not be read."""
         events: list[TimelineEvent] = []
         unread: list[str] = []
         for cluster_id in clusters:
             try:
-                found = self.use(Timelines).collect(cluster_id, since, until, seconds_left())
+                timeline = self.use(Timelines).collect(cluster_id, since, until, seconds_left())
             except HsmctlError as error:
                 unread.append(f"timeline of {cluster_id}: {error}")
                 continue
-            events += found.happenings
-            unread += [f"timeline of {cluster_id}, {each.name}: {each.error or each.remark}" for each in found.unread]
-        return sorted((each for each in events if not each.failed), key=lambda each: each.at, reverse=True), unread
+            events += timeline.happenings
+            unread += [
+                f"timeline of {cluster_id}, {source.name}: {source.error or source.remark}"
+                for source in timeline.unread
+            ]
+        return sorted((event for event in events if not event.failed), key=lambda event: event.at, reverse=True), unread
 
-    def _in_iam(
+    def _find_iam_authors(
         self, changes: Sequence[SnapshotChange], since: datetime, until: datetime
     ) -> tuple[Mapping[str, str], tuple[str, ...]]:
-        """Who changed users and roles. A change of a group or a managed policy does not name them."""
-        known: dict[str, str] = {}
+        """Return the authors of changes to IAM users and roles by name, and the error that ended the search, if any.
+
+        An event that changes a group or a managed policy does not name the affected users and roles, so its author is
+        not found.
+        """
+        authors: dict[str, str] = {}
         for name in [change.name for change in changes if change.kind == ObjectKind.PRINCIPAL][:_MOST_PRINCIPALS]:
             try:
                 events = self.use(iam_trail).of_resource(name.partition("/")[2], since, until).events
             except HsmctlError as error:
-                return known, (f"events of IAM: {error}",)
-            known[name] = _joined(
-                each.who for each in events if each.service == "iam" and not (each.error or each.read_only)
+                return authors, (f"events of IAM: {error}",)
+            authors[name] = _join_callers(
+                event.who for event in events if event.service == "iam" and not (event.error or event.read_only)
             )
-        return known, ()
+        return authors, ()
 
 
 def _is_about(event: TimelineEvent, change: SnapshotChange) -> bool:
-    """Whether the event names the object itself; that it happened at the same time would prove nothing."""
+    """Return whether the event names the changed object. That both happened at the same time would prove nothing."""
     if change.kind == ObjectKind.NETWORK_RULE:
         verb = "Authorize" if change.word is ChangeWord.ADDED else "Revoke"
         return change.name.split()[0] in event.on and event.what.startswith((verb, "Modify"))
     return change.name in event.on or change.name in event.says.replace(",", " ").split()
 
 
-def _joined(callers: Iterable[str]) -> str:
-    """All who changed an object: which of them made a certain change is not known."""
+def _join_callers(callers: Iterable[str]) -> str:
+    """Join all who changed an object with "or", because it is not known which of them made a certain change."""
     return " or ".join(dict.fromkeys(filter(None, callers)))

@@ -1,6 +1,9 @@
-"""Reads what the rules need, from every source at once, and judges clusters and their AWS account.
+"""The service behind `hsmctl posture`: it reads facts about clusters and their AWS account, and has them judged.
 
-It changes nothing and uses no key. A source that fails makes its rules unknown and hides no other.
+A fact is one thing that is read, such as the trails or a cluster's users; it fills the field of that name in
+`ClusterFacts` or `AccountFacts`. Each rule names the facts that it needs, and only those are read, all in parallel. A
+fact that cannot be read makes its rules unknown, and does not affect the others. The check changes nothing and uses no
+key.
 """
 
 from __future__ import annotations
@@ -74,22 +77,23 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_scope import KeyScope
 
 _SHARE_FOR_KEYS = 0.9
-"""The part of the remaining time in which keys are listed, so that those listed by then are still judged."""
+"""The share of the remaining time for listing keys. The rest is left for judging those that were listed by then."""
 _SHARE_FOR_STATUS = 0.5
-"""The part of the time limit for the status of the clusters, which comes first."""
+"""The share of the time limit for the status of the clusters, which is read before all other facts."""
 _ACCOUNT = "the account"
+"""Stands in place of a cluster's id for the facts about the whole account and region."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PostureOptions:
-    """What to check."""
+    """Which clusters and rules to check, and for how long."""
 
     ids: Sequence[str] = ()
-    """Clusters; empty for those of the context."""
+    """The clusters to check; empty for all clusters of the context."""
     rules: Sequence[str] = ()
-    """Rules; empty for all."""
+    """The ids of the rules to check; empty for all."""
     seconds: float = field(default_factory=seconds_left)
-    """Time limit; what is missing then is unknown."""
+    """The time limit. A fact that has not been read by then is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,16 +105,17 @@ class PostureReport:
     at: datetime
     clusters: tuple[Cluster, ...]
     results: tuple[PostureResult, ...]
-    """Worst first."""
+    """The result of each rule for the account or for one cluster, worst first."""
     made_by: str
     """The caller's ARN."""
     of_lab: bool
+    """Whether hsmctl's emulated lab was checked, and not a real account."""
     users: Mapping[str, tuple[HsmUser, ...]]
     """The users of each cluster whose users were read."""
     key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
     """Whose keys were checked, for each cluster whose keys were listed."""
     waiver_warnings: tuple[str, ...] = ()
-    """Which waivers match nothing."""
+    """A warning for each waiver in the configuration that matches no finding."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +123,7 @@ class _Query:
     """One fact to read."""
 
     about: str
-    """A cluster's id, or the account."""
+    """A cluster's id, or `_ACCOUNT`."""
     fact: str
     read: Callable[[], Any]
 
@@ -127,38 +132,38 @@ class _Query:
 
 
 class PostureChecks(Service):
-    """The clusters of one region of a context, and its account."""
+    """Audits the clusters of a context's region, and its AWS account."""
 
     def check(self, options: PostureOptions) -> PostureReport:
         """Return the results of the rules, worst first; raises the errors of `read`."""
-        about_account, about_clusters = self.read(options, needed_facts(options.rules))
-        results = judge_account(about_account, self.context.waivers, options.rules)
-        for facts in about_clusters:
+        account_facts, cluster_facts = self.read(options, needed_facts(options.rules))
+        results = judge_account(account_facts, self.context.waivers, options.rules)
+        for facts in cluster_facts:
             results += judge_cluster(facts, self.context.waivers, options.rules)
-        names = {facts.cluster.cluster_id: facts.cluster.name for facts in about_clusters}
+        names = {facts.cluster.cluster_id: facts.cluster.name for facts in cluster_facts}
         return PostureReport(
-            account=about_account.account,
+            account=account_facts.account,
             region=self.account.region,
-            at=about_account.at,
-            clusters=tuple(facts.cluster for facts in about_clusters),
+            at=account_facts.at,
+            clusters=tuple(facts.cluster for facts in cluster_facts),
             results=worst_first(results),
             waiver_warnings=waiver_warnings(self.context.waivers, results, names, has_all_clusters=not options.ids),
             made_by=self.account.caller().arn,
             of_lab=self.context.environment is ContextKind.LAB,
             users={
                 facts.cluster.cluster_id: users
-                for facts in about_clusters
+                for facts in cluster_facts
                 if isinstance(facts.policies, Ok) and (users := facts.policies.value.evidence.users)
             },
             key_scopes={
                 facts.cluster.cluster_id: facts.keys.value.scope
-                for facts in about_clusters
+                for facts in cluster_facts
                 if isinstance(facts.keys, Ok) and facts.keys.value.scope
             },
         )
 
     def snapshot(self, options: PostureOptions) -> PostureSnapshot:
-        """Record everything that matters for security; this raises the errors of `read`."""
+        """Return the settings that matter for security, for a later comparison; raises the errors of `read`."""
         return snapshot_of(*self.read(options, FACTS))
 
     def read(self, options: PostureOptions, needed: frozenset[str]) -> tuple[AccountFacts, tuple[ClusterFacts, ...]]:
@@ -169,64 +174,68 @@ class PostureChecks(Service):
             Unreachable: CloudHSM did not answer in time.
             Conflict: a named cluster does not exist.
         """
-        until = self.clock.monotonic() + options.seconds
+        deadline = self.clock.monotonic() + options.seconds
         statuses = self.use(StatusChecks).look(
             StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS)
         )
         if not options.ids:
             statuses = tuple(status for status in statuses if not is_being_tested(status.cluster, self.clock.now()))
         account = self.account.caller().account
-        read = self._read(statuses, needed, until)
-        shared = read.pop(_ACCOUNT)
+        outcomes = self._read_facts(statuses, needed, deadline)
+        account_outcomes = outcomes.pop(_ACCOUNT)
         now = self.clock.now()
-        about_clusters = tuple(
+        cluster_facts = tuple(
             ClusterFacts(
-                cluster=one.cluster,
+                cluster=status.cluster,
                 account=account,
                 at=now,
-                status=Ok(one),
-                client_hosts=self.connection.host_names(one.cluster, self.connection.clients.names()),
-                admins_with_key=frozenset(self.connection.context_of(one.cluster).admin_keys),
-                certificates=self._certificate_findings(one, needed),
-                **_facts_for_class(ClusterFacts, {**shared, **read[one.cluster.cluster_id]}),
+                status=Ok(status),
+                client_hosts=self.connection.host_names(status.cluster, self.connection.clients.names()),
+                admins_with_key=frozenset(self.connection.context_of(status.cluster).admin_keys),
+                certificates=self._certificate_findings(status, needed),
+                **_facts_for_class(ClusterFacts, {**account_outcomes, **outcomes[status.cluster.cluster_id]}),
             )
-            for one in statuses
+            for status in statuses
         )
-        about_account = AccountFacts(
+        account_facts = AccountFacts(
             account=account,
             region=self.account.region,
             at=now,
-            clusters=tuple(one.cluster for one in statuses),
-            hosts=self._instances,
-            **_facts_for_class(AccountFacts, shared),
+            clusters=tuple(status.cluster for status in statuses),
+            hosts=self._host_names_by_instance,
+            **_facts_for_class(AccountFacts, account_outcomes),
         )
-        return about_account, about_clusters
+        return account_facts, cluster_facts
 
     def _certificate_findings(self, status: ClusterStatus, needed: frozenset[str]) -> tuple[Problem, ...]:
-        """Judge the certificates again if the audit has read some that `status` could not know before."""
+        """Return the status of the cluster's certificates.
+
+        Reading users, clients or keys can store certificates that `status` did not know before, so it is then judged
+        again.
+        """
         if status.facts and needed & {"policies", "clients", "keys"}:
             memory = self.use(StatusChecks).stored(status.cluster.cluster_id)
             if isinstance(memory, Ok):
                 status = cluster_status(replace(status.facts, memory=memory))
         return tuple(finding for finding in status.findings if finding.topic is StatusTopic.CERTIFICATE)
 
-    def _read(
-        self, statuses: Sequence[ClusterStatus], needed: frozenset[str], until: float
+    def _read_facts(
+        self, statuses: Sequence[ClusterStatus], needed: frozenset[str], deadline: float
     ) -> dict[str, dict[str, Outcome[Any]]]:
-        """Read the facts, and group them by whom they are about."""
+        """Read the needed facts in parallel, and return their outcomes by cluster id or `_ACCOUNT`, and by fact."""
         readers = {_ACCOUNT: self._account_readers()} | {
-            one.cluster.cluster_id: self._cluster_readers(one.cluster, needed, until) for one in statuses
+            status.cluster.cluster_id: self._cluster_readers(status.cluster, needed, deadline) for status in statuses
         }
-        wanted = [
-            _Query(about, fact, reader)
-            for about in readers
-            for fact, reader in readers[about].items()
+        queries = [
+            _Query(scope, fact, reader)
+            for scope in readers
+            for fact, reader in readers[scope].items()
             if fact in needed
         ]
-        read: dict[str, dict[str, Outcome[Any]]] = {about: {} for about in readers}
-        for query, outcome in each(wanted, lambda query: query.read(), clock=self.clock, deadline=until):
-            read[query.about][query.fact] = outcome
-        return read
+        outcomes: dict[str, dict[str, Outcome[Any]]] = {scope: {} for scope in readers}
+        for query, outcome in each(queries, lambda query: query.read(), clock=self.clock, deadline=deadline):
+            outcomes[query.about][query.fact] = outcome
+        return outcomes
 
     def _account_readers(self) -> Mapping[str, Callable[[], object]]:
         """Return the reader of each fact about the account and the region."""
@@ -237,7 +246,7 @@ class PostureChecks(Service):
             "root": iam.root,
             "users": iam.users,
             "principals": iam.principals,
-            "host_roles": lambda: iam.host_roles(tuple(self._instances)),
+            "host_roles": lambda: iam.host_roles(tuple(self._host_names_by_instance)),
             "trails": records.trails,
             "alarms": records.alarms,
             "copies": self.copies_elsewhere,
@@ -250,23 +259,27 @@ class PostureChecks(Service):
         }
 
     def _cluster_readers(
-        self, cluster: Cluster, needed: frozenset[str], until: float
+        self, cluster: Cluster, needed: frozenset[str], deadline: float
     ) -> Mapping[str, Callable[[], object]]:
         """Return the reader of each fact about a cluster."""
         return {
-            "policies": lambda: self._policies(cluster, with_keys=KEY_COVERAGE in needed),
+            "policies": lambda: self._read_policies(cluster, with_keys=KEY_COVERAGE in needed),
             "network": lambda: self._network_access(cluster),
-            "sharing": lambda: self._sharing(cluster),
+            "sharing": lambda: self._read_sharing(cluster),
             "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),
             "weak_hash": lambda: CertificateChecker().weak_hash(cluster.certificates.cluster or ""),
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
-            "keys": lambda: self._check_keys(cluster, until),
+            "keys": lambda: self._check_keys(cluster, deadline),
             "clients": lambda: dict(self.use(ClientChecks).check(cluster, (), seconds=seconds_left())),
-            "audit_entries": lambda: self._audit_entries(cluster.cluster_id, until),
+            "audit_entries": lambda: self._read_audit_entries(cluster.cluster_id, deadline),
         }
 
-    def _policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
-        """Check the policies, and list keys if the stored password was accepted or there are other crypto users."""
+    def _read_policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
+        """Read the users, quorum values and trust anchors through a client host.
+
+        With `with_keys`, the keys are listed too, if the stored password was accepted or there are other crypto users
+        to try.
+        """
         checks = self.use(EvidenceChecks)
         report = checks.check_policies(cluster)
         crypto_users = [user for user in report.evidence.users or () if user.may_own_keys]
@@ -274,11 +287,12 @@ class PostureChecks(Service):
             return checks.check(cluster, frozenset({EvidenceLevel.CONTROL, EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
         return report
 
-    def _audit_entries(self, cluster_id: str, deadline: float) -> Mapping[str, HsmLog]:
+    def _read_audit_entries(self, cluster_id: str, deadline: float) -> Mapping[str, HsmLog]:
+        """Read the last 24 hours of each HSM's audit log. Raises an error if nothing could be read or understood."""
         now = self.clock.now()
         since = now - timedelta(days=1)
         streams = self.use(AwsAuditLog).streams(cluster_id, since)
-        hsm_ids = [stream for stream in streams if stream != cluster_id]  # that one is about certificates
+        hsm_ids = [stream for stream in streams if stream != cluster_id]  # the cluster's own is for certificates
         request = LogRequest(
             cluster_id=cluster_id, since=since, until=now, whole_up_to=MEDIUM_LOG, searches=(FAILED_LOGINS,)
         )
@@ -293,43 +307,47 @@ class PostureChecks(Service):
         return logs
 
     @property
-    def _instances(self) -> Mapping[str, str]:
+    def _host_names_by_instance(self) -> Mapping[str, str]:
         """Return the names of client hosts by the ids of their instances."""
         return {entry.source: entry.name for entry in self.context.clients if entry.source.startswith("i-")}
 
-    def _sharing(self, cluster: Cluster) -> BackupSharing:
-        known = self.plane.backups(cluster.cluster_id)
-        found = [backup for backup in newest_first(known, cluster, BackupState.READY) if backup.arn]
-        policies = in_batches(self.connection, [backup.arn for backup in found], self.use(AwsBackups).policy)
-        accounts = {backup.backup_id: shared_with(policy) for backup, policy in zip(found, policies, strict=True)}
-        marked = (*(each for each in found if each.never_expires), *pending_early(known, cluster, self.clock.now()))
+    def _read_sharing(self, cluster: Cluster) -> BackupSharing:
+        """Read the resource policy of each ready backup of the cluster, to find out with whom it is shared."""
+        backups = self.plane.backups(cluster.cluster_id)
+        ready = [backup for backup in newest_first(backups, cluster, BackupState.READY) if backup.arn]
+        policies = in_batches(self.connection, [backup.arn for backup in ready], self.use(AwsBackups).policy)
+        accounts = {backup.backup_id: shared_with(policy) for backup, policy in zip(ready, policies, strict=True)}
+        marked = (
+            *(backup for backup in ready if backup.never_expires),
+            *pending_early(backups, cluster, self.clock.now()),
+        )
         return BackupSharing(accounts=accounts, marked=marked)
 
     def copies_elsewhere(self) -> BackupCopies:
         """Read the backups of all other regions, and keep the copies from this one."""
-        here = self.account.region
-        others = [region for region in self.aws.regions() if region != here]
-        found: list[Backup] = []
+        home_region = self.account.region
+        other_regions = [region for region in self.aws.regions() if region != home_region]
+        copies: list[Backup] = []
         unread: dict[str, str] = {}
-        read = list[str]()
+        read_regions = list[str]()
         denied = list[str]()
         for region, outcome in each(
-            others,
+            other_regions,
             lambda region: self.aws.plane_in(region, 1).backups(),
             clock=self.clock,
             deadline=deadline_for_extras(self.clock),
         ):
             if isinstance(outcome, Ok):
-                read.append(region)
-                found += [backup for backup in outcome.value if backup.source_region == here]
+                read_regions.append(region)
+                copies += [backup for backup in outcome.value if backup.source_region == home_region]
             elif isinstance(outcome.error, Denied) and "service control policy" in outcome.error.why.lower():
                 denied.append(region)
             else:
                 unread[region] = str(outcome.error)
         drills = self.use(Backups).drills()
-        failed = tuple(backup for backup in found if failure_of(backup, drills))
+        failed = tuple(backup for backup in copies if failure_of(backup, drills))
         return BackupCopies(
-            copies=tuple(found), unread=unread, regions=tuple(read), denied=tuple(denied), failed=failed
+            copies=tuple(copies), unread=unread, regions=tuple(read_regions), denied=tuple(denied), failed=failed
         )
 
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
@@ -337,19 +355,23 @@ class PostureChecks(Service):
         entries = self.connection.context_of(cluster).clients
         clients = tuple(named_client(entry.source, entry.name) for entry in entries if entry.source)
         families = dict.fromkeys(family for client in clients for family in client.families or (4,))
-        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
-        collection = self.use(NetCollector).collect_exposure(ends)
+        endpoints = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
+        collection = self.use(NetCollector).collect_exposure(endpoints)
         snapshot = collection.snapshot
-        registered = Registered(clients=ends.clients, hsms=ends.hsms)
+        registered = Registered(clients=endpoints.clients, hsms=endpoints.hsms)
         exposure = find_exposure(snapshot, registered, tuple(PORTS), members_known=True)
-        addresses = Registered(clients=ends.clients, hsms=()).prefixes(snapshot)
+        addresses = Registered(clients=endpoints.clients, hsms=()).prefixes(snapshot)
         hosts, _ = self.use(AdmittedHosts).behind(cluster, exposure, collection, registered)
         return NetworkAccess(
             exposure=exposure, snapshot=snapshot, clients=addresses, hosts=tuple(self._with_registrations(hosts))
         )
 
     def _with_registrations(self, hosts: Sequence[AdmittedHost]) -> Iterator[UnregisteredHost]:
-        """Add the command that registers each host; `config setup` gives it only to the clusters that admit it."""
+        """Yield each host with the command that registers it as a client.
+
+        If there are several clusters, that command is `config setup`, which adds the host only to the clusters that
+        admit it.
+        """
         names = [*(host.name for host in hosts), *(entry.name for entry in self.context.clients if entry.source)]
         for host in hosts:
             name = host.name if host.has_plain_name and names.count(host.name) == 1 else host.instance_id
@@ -360,19 +382,25 @@ class PostureChecks(Service):
             title = f"{printable(host.name)} ({host.instance_id})" if host.name else host.instance_id
             yield UnregisteredHost(title=title, admitted_as=host.admitted_as, registration=command)
 
-    def _check_keys(self, cluster: Cluster, until: float) -> LintResult:
+    def _check_keys(self, cluster: Cluster, deadline: float) -> LintResult:
         """Check the keys of every crypto user against the rules for keys. A password is never asked for."""
-        mine = [each for each in self.connection.key_replicas(cluster) if each.cluster_id == cluster.cluster_id]
-        if not mine:
+        replicas = [
+            replica for replica in self.connection.key_replicas(cluster) if replica.cluster_id == cluster.cluster_id
+        ]
+        if not replicas:
             why = "no token of the context belongs to it"
             raise Conflict(f"keys of {cluster.cluster_id}", why, set_token_cluster())
-        seconds = _SHARE_FOR_KEYS * (until - self.clock.monotonic())
-        all_keys = self.use(AllKeyListings).list(mine, seconds=seconds, may_prompt=False)
-        return self.use(KeyLinter).judge(all_keys, mine, LintOptions())
+        seconds = _SHARE_FOR_KEYS * (deadline - self.clock.monotonic())
+        all_keys = self.use(AllKeyListings).list(replicas, seconds=seconds, may_prompt=False)
+        return self.use(KeyLinter).judge(all_keys, replicas, LintOptions())
 
 
 def _facts_for_class(
-    facts: type[AccountFacts | ClusterFacts], read: Mapping[str, Outcome[Any]]
+    facts_class: type[AccountFacts | ClusterFacts], outcomes: Mapping[str, Outcome[Any]]
 ) -> dict[str, Outcome[Any]]:
-    """Return the facts that this class has."""
-    return {name: outcome for name, outcome in read.items() if name in {each.name for each in fields(facts)}}
+    """Return the outcomes for which this class of facts has a field."""
+    return {
+        name: outcome
+        for name, outcome in outcomes.items()
+        if name in {fact_field.name for fact_field in fields(facts_class)}
+    }

@@ -1,4 +1,9 @@
-"""`posture check`: judge clusters and their AWS account by the rules."""
+"""The command `posture check`, which audits clusters and their AWS account, and the formats of its answer.
+
+The answer has a row for each rule and scope, which is a cluster or the account. A row's findings are in its field
+`observations`. The outcome BROKEN means failed, KEPT means passed, and WAIVED means that the configuration accepts the
+finding. By default each failed rule is one line; `--rule` and `-o wide` add its reasons and fixes.
+"""
 
 from __future__ import annotations
 
@@ -25,19 +30,21 @@ from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult
 from hsmctl.posture.rules.observation import Observation, PostureOutcome
 
-_NAMED = 10
-"""Maximum number of observations listed for one rule; `-o wide` lists all."""
+_MAX_LISTED_FINDINGS = 10
+"""The most findings that are listed for one rule; `-o wide` lists all."""
 _LONGEST_WITH_DETAILS = 70
+"""In the one-line list, a finding with more characters loses its details."""
 _LONGEST_IN_LIST = 100
-"""The most characters of an observation in the list of rules: with its details, and without."""
+"""If the finding then still has more characters than this, the rule's requirement is shown instead."""
 _DETAILS = re.compile(r"; |: (?=\w+:)")
-"""What begins a remark, or a list of IAM actions."""
+"""Matches where the details of a finding begin: a remark, or a list of IAM actions."""
 _CHAINED = re.compile(r"(?<= &&) |(?<= \|\|) ")
+"""Matches the space after `&&` or `||` in a shell line."""
 
 
 def document(report: PostureReport) -> PostureShown:
-    """Convert the results for output."""
-    rows = tuple(map(_row, report.results))
+    """Convert the results of a check to the command's answer, with its totals and exit code."""
+    rows = tuple(map(_rule_row, report.results))
     counts = {str(outcome): sum(row.outcome == outcome for row in rows) for outcome in PostureOutcome}
     return PostureShown(
         says=_summary(rows, counts),
@@ -62,13 +69,17 @@ def _exit(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> ExitCode
 def _summary(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> str:
     """Count the results, as in `3 failed (1 critical, 2 high), 1 unknown, 30 passed`."""
     broken = [row.severity for row in rows if row.outcome == PostureOutcome.BROKEN]
-    severities = ", ".join(f"{broken.count(each)} {each}" for each in Severity if each in broken)
-    told = [f"{len(broken)} failed ({severities})"] if broken else []
-    told += [f"{counts[each]} {PostureOutcome(each).word}" for each in ("unknown", "waived", "kept") if counts[each]]
-    return ", ".join(told) or "no rule applies"
+    severities = ", ".join(f"{broken.count(severity)} {severity}" for severity in Severity if severity in broken)
+    totals = [f"{len(broken)} failed ({severities})"] if broken else []
+    totals += [
+        f"{counts[outcome]} {PostureOutcome(outcome).word}"
+        for outcome in ("unknown", "waived", "kept")
+        if counts[outcome]
+    ]
+    return ", ".join(totals) or "no rule applies"
 
 
-def _row(result: PostureResult) -> PostureRuleRow:
+def _rule_row(result: PostureResult) -> PostureRuleRow:
     rule = result.rule
     return PostureRuleRow(
         rule=rule.rule_id,
@@ -79,31 +90,33 @@ def _row(result: PostureResult) -> PostureRuleRow:
         outcome=result.outcome,
         why=rule.why,
         basis=rule.basis,
-        observations=tuple(map(_observation, result.observations)),
+        observations=tuple(map(_finding_row, result.observations)),
     )
 
 
-def _observation(seen: Observation) -> PostureObservationRow:
+def _finding_row(finding: Observation) -> PostureObservationRow:
     return PostureObservationRow(
-        outcome=seen.outcome,
-        says=seen.says,
-        about=seen.about or None,
-        grade=seen.grade,
-        at=seen.at,
-        fix=seen.fix or None,
-        waiver=seen.waiver or None,
+        outcome=finding.outcome,
+        says=finding.says,
+        about=finding.about or None,
+        grade=finding.grade,
+        at=finding.at,
+        fix=finding.fix or None,
+        waiver=finding.waiver or None,
     )
 
 
 def _list_lines(shown: PostureShown, page: Page) -> Iterator[str]:
-    """Yield a line for each rule that needs attention; a wide page explains them."""
+    """Yield the default answer, with a line for each rule that needs attention; `-o wide` explains each rule."""
     if page.wide:
         yield from _explained_lines(shown, page)
         return
     yield from _heading_lines(shown, page)
     failed = [row for row in shown.rules if row.outcome == PostureOutcome.BROKEN]
     for row in failed:
-        yield f"{_mark(row).glyph} {row.severity:<8}  {row.rule}  " + _in_brief(row) + _place(row, shown, page)
+        yield (
+            f"{_mark(row).glyph} {row.severity:<8}  {row.rule}  " + _brief_text(row) + _cluster_suffix(row, shown, page)
+        )
     unknown = [row for row in shown.rules if row.outcome == PostureOutcome.UNKNOWN]
     yield from _unknown_lines(unknown, shown, page)
     if first := next(iter((*failed, *unknown)), None):
@@ -113,13 +126,14 @@ def _list_lines(shown: PostureShown, page: Page) -> Iterator[str]:
         yield "next: " + explain
 
 
-def _open_observations(row: PostureRuleRow) -> list[PostureObservationRow]:
+def _deciding_findings(row: PostureRuleRow) -> list[PostureObservationRow]:
+    """Return the findings that have the same outcome as their rule."""
     return [observation for observation in row.observations if observation.outcome == row.outcome]
 
 
-def _in_brief(row: PostureRuleRow) -> str:
-    """Say what was seen first, without a long list of details."""
-    first, *others = dict.fromkeys(observation.says for observation in _open_observations(row))
+def _brief_text(row: PostureRuleRow) -> str:
+    """Return the rule's first finding for the one-line list, shortened if it is long."""
+    first, *others = dict.fromkeys(observation.says for observation in _deciding_findings(row))
     if len(first) > _LONGEST_WITH_DETAILS:
         first = _DETAILS.split(first)[0]
     if len(first) > _LONGEST_IN_LIST or commands_in(first):
@@ -130,11 +144,11 @@ def _in_brief(row: PostureRuleRow) -> str:
 
 
 def _unknown_lines(rows: Sequence[PostureRuleRow], shown: PostureShown, page: Page) -> Iterator[str]:
-    """Yield each reason why rules could not be checked once, with these rules and its next step."""
+    """Yield each reason why rules could not be checked only once, with the ids of these rules and the next step."""
     rules_by_reason: dict[tuple[str, str], list[str]] = {}
     for row in rows:
-        first = _open_observations(row)[0]
-        reason = first.says + _place(row, shown, page)
+        first = _deciding_findings(row)[0]
+        reason = first.says + _cluster_suffix(row, shown, page)
         rules_by_reason.setdefault((reason, first.fix or ""), []).append(row.rule)
     for (reason, fix), rules in rules_by_reason.items():
         yield f"{Mark.UNREADABLE.glyph} {'unknown':<8}  {', '.join(rules)}  " + reason
@@ -142,17 +156,18 @@ def _unknown_lines(rows: Sequence[PostureRuleRow], shown: PostureShown, page: Pa
             yield from advice_lines("  next: ", fix)
 
 
-def _place(row: PostureRuleRow, shown: PostureShown, page: Page) -> str:
-    """Name the rule's cluster, if there are several."""
+def _cluster_suffix(row: PostureRuleRow, shown: PostureShown, page: Page) -> str:
+    """Return the name of the rule's cluster in brackets if several clusters were checked, else an empty string."""
     if len(shown.clusters) > 1 and row.scope in shown.clusters:
         return f" [{page.clusters.short(row.scope)}]"
     return ""
 
 
 def _heading_lines(shown: PostureShown, page: Page) -> Iterator[str]:
+    """Yield the totals, the account and clusters that were checked, and whose keys were checked."""
     worst = shown.rules[0] if shown.rules else None
     yield from wrapped(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
-    yield f"  account {shown.account}, {shown.region}: {_names(shown) or 'no cluster'}"
+    yield f"  account {shown.account}, {shown.region}: {_cluster_names(shown) or 'no cluster'}"
     for cluster_id, scope in shown.key_scopes.items():
         if len(shown.clusters) == 1:
             yield from wrapped(" ", scope.line.split(), page.width, 2)
@@ -177,32 +192,32 @@ def _explained_lines(shown: PostureShown, page: Page) -> Iterator[str]:
             yield from wrapped(_mark(rows[0]).glyph, f"{outcome.word}: {', '.join(names)}".split(), page.width, 2)
 
 
-def _names(shown: PostureShown) -> str:
+def _cluster_names(shown: PostureShown) -> str:
     return ", ".join(f"{name} ({cluster_id})" if name else cluster_id for cluster_id, name in shown.clusters.items())
 
 
 def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterator[str]:
     """Describe a rule that needs attention: what was seen, why it matters, and the next commands."""
-    where = _place(row, shown, page)
+    where = _cluster_suffix(row, shown, page)
     word = row.severity if row.outcome == PostureOutcome.BROKEN else row.outcome
     yield from wrapped(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)
-    seen = _open_observations(row)
-    listed = seen if page.wide else seen[:_NAMED]
+    findings = _deciding_findings(row)
+    listed = findings if page.wide else findings[:_MAX_LISTED_FINDINGS]
     for says in dict.fromkeys(observation.says for observation in listed):
         words = [says] if commands_in(says) else says.split()  # a command is never wrapped
         yield from wrapped("  –", words, page.width, 4)
-    if len(seen) > len(listed):
-        yield f"  – and {len(seen) - len(listed)} more (-o wide)"
-    for says in dict.fromkeys(each.says for each in row.observations if each.waiver):
+    if len(findings) > len(listed):
+        yield f"  – and {len(findings) - len(listed)} more (-o wide)"
+    for says in dict.fromkeys(finding.says for finding in row.observations if finding.waiver):
         yield from wrapped("  –", f"waived: {says}".split(), page.width, 4)
     if row.outcome == PostureOutcome.BROKEN:
         yield from wrapped("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
     for fix in dict.fromkeys(observation.fix for observation in listed if observation.fix):
         for line in advice_lines("  next: ", fix):
-            yield from _one_command_a_line(line)
+            yield from _split_chained_commands(line)
 
 
-def _one_command_a_line(line: str) -> Iterator[str]:
+def _split_chained_commands(line: str) -> Iterator[str]:
     """Break a line after each `&&` and `||` between commands, where a shell goes on reading."""
     current = ""
     for part in parts_of(line):
@@ -218,7 +233,9 @@ def _one_command_a_line(line: str) -> Iterator[str]:
 
 
 def _evidence(row: PostureRuleRow) -> str:
-    return "; ".join(f"{each.says} ({each.waiver})" if each.waiver else each.says for each in row.observations)
+    return "; ".join(
+        f"{finding.says} ({finding.waiver})" if finding.waiver else finding.says for finding in row.observations
+    )
 
 
 def _mark(row: PostureRuleRow) -> Mark:
@@ -232,20 +249,22 @@ def level(row: PostureRuleRow) -> Level:
     return Level.UNKNOWN if row.outcome == PostureOutcome.UNKNOWN else Level.OK
 
 
-def _check(shown: PostureShown) -> Check:
+def _monitoring_verdict(shown: PostureShown) -> Check:
     """Return the verdict for monitoring; a failed rule counts more than an unknown one."""
     cases = [
         Case(
             labels={"rule": row.rule, "scope": row.scope, "severity": row.severity},
             level=level(row),
-            says="\n".join(each.says for each in row.observations if each.outcome == row.outcome),
+            says="\n".join(finding.says for finding in row.observations if finding.outcome == row.outcome),
         )
         for row in shown.rules
     ]
     levels = {case.level for case in cases}
-    worst = next((each for each in (Level.CRITICAL, Level.WARNING, Level.UNKNOWN) if each in levels), Level.OK)
-    named = ", ".join(dict.fromkeys(row.rule for row in shown.rules if row.outcome == PostureOutcome.BROKEN))
-    says = f"{shown.says}: {named}" if named else shown.says
+    worst = next(
+        (candidate for candidate in (Level.CRITICAL, Level.WARNING, Level.UNKNOWN) if candidate in levels), Level.OK
+    )
+    failed_ids = ", ".join(dict.fromkeys(row.rule for row in shown.rules if row.outcome == PostureOutcome.BROKEN))
+    says = f"{shown.says}: {failed_ids}" if failed_ids else shown.says
     return Check(level=worst, says=says, figures=dict(shown.counts), cases=cases)
 
 
@@ -255,7 +274,7 @@ VIEW: View[PostureShown] = View(
     lines=_list_lines,
     names=lambda shown: dict.fromkeys(row.rule for row in shown.rules if row.outcome == PostureOutcome.BROKEN),
     items=lambda shown: shown.rules,
-    check=_check,
+    check=_monitoring_verdict,
 )
 
 
@@ -263,7 +282,7 @@ posture_timeout = timeout_option(says="Time limit; what is missing then is unkno
 
 
 def posture_checks(session: Session) -> PostureChecks:
-    """Return the service, for a command that asks AWS for the caller and the clusters only once."""
+    """Return the service that runs the check. It asks AWS for the caller and the clusters only once."""
     session.account()
     return session.connection.use(PostureChecks)
 
@@ -306,8 +325,16 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...]) -
 
 def _csv(shown: PostureShown) -> str:
     rows = (
-        (rule.rule, rule.severity, rule.scope, seen.outcome, seen.says, seen.grade or "", seen.waiver or seen.fix or "")
+        (
+            rule.rule,
+            rule.severity,
+            rule.scope,
+            finding.outcome,
+            finding.says,
+            finding.grade or "",
+            finding.waiver or finding.fix or "",
+        )
         for rule in shown.rules
-        for seen in rule.observations
+        for finding in rule.observations
     )
     return csv_text([("rule", "severity", "scope", "outcome", "evidence", "grade", "fix or waiver"), *rows])

@@ -1,4 +1,8 @@
-"""The answer of `posture check`, from which every output format is made."""
+"""The answer of `posture check`. It is printed as JSON, and every other output format is made from it.
+
+Scripts read these fields, so their names and words must stay. `broken` means failed, and `kept` means passed. A field
+`says` holds a sentence for people.
+"""
 
 from __future__ import annotations
 
@@ -11,21 +15,22 @@ from hsmctl.sync.rules.key_scope import KeyScope
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PostureObservationRow:
-    """One observation about a rule."""
+    """One finding of a rule, good or bad."""
 
     outcome: str
     """broken, unknown, waived, kept or not-applicable."""
     says: str
+    """What was seen."""
     about: str | None
-    """The HSM, user, role, backup or trail it is about; null for the cluster or account itself."""
+    """The HSM, user, role, backup or trail of the finding; null for the whole cluster or account."""
     grade: str | None
-    """How it is known; null if it is unknown."""
+    """proved, reported or inferred; null if the finding is unknown or the rule does not apply."""
     at: datetime | None
-    """Time of the data, if it is not current."""
+    """The time of the data, if they were not read just now."""
     fix: str | None
-    """The next command."""
+    """The next step, as a command or in words."""
     waiver: str | None
-    """Why it is accepted, and until when."""
+    """The reason and the end date of the waiver in the configuration that accepts the finding."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +38,9 @@ class PostureRuleRow:
     """The result of one rule for a cluster or the account."""
 
     rule: str
+    """The rule's id, such as NW-01."""
     group: str
+    """The heading of the rule's chapter, such as Network."""
     severity: str
     """critical, high, medium or low."""
     says: str
@@ -41,11 +48,11 @@ class PostureRuleRow:
     scope: str
     """The cluster's or the account's id."""
     outcome: str
-    """The outcome that needs attention first."""
+    """The most urgent outcome among the findings."""
     why: str
-    """The consequence if it is broken."""
+    """What can happen if the rule is broken."""
     basis: str
-    """The source of the requirement."""
+    """The guides and standards that the requirement comes from, separated by semicolons."""
     observations: tuple[PostureObservationRow, ...]
 
 
@@ -54,14 +61,16 @@ class PostureShown:
     """The results of all rules, worst first."""
 
     says: str
+    """The totals in one line."""
     exit: int
+    """The command's exit code."""
     account: str
     region: str
     at: datetime
     clusters: Mapping[str, str]
-    """Names by id."""
+    """The name of each checked cluster, by its id."""
     key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
     """Whose keys were checked, by cluster id; a cluster whose keys were not listed is left out."""
     counts: Mapping[str, int]
-    """Rules by outcome."""
+    """The number of results with each outcome."""
     rules: tuple[PostureRuleRow, ...]

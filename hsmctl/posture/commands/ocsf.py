@@ -1,4 +1,8 @@
-"""The results as OCSF events, one a line: class Compliance Finding (2003) of schema 1.5."""
+"""Writes the results of `posture check` for `-o ocsf`, as events of the Open Cybersecurity Schema Framework.
+
+Each result of a rule becomes one event of the class Compliance Finding (2003) in schema 1.5. The numbers in this module
+are the schema's ids. The outcome BROKEN means failed, and KEPT means passed.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +15,12 @@ from hsmctl.base.findings import Severity
 from hsmctl.posture.commands.check_document import PostureRuleRow, PostureShown
 from hsmctl.posture.rules.observation import PostureOutcome
 
-_SCHEMA = "1.5.0"
-_CLASS = 2003
-_CREATED = 1
+_SCHEMA_VERSION = "1.5.0"
+_CLASS_UID = 2003
+_ACTIVITY_CREATE = 1
 _AWS_ACCOUNT = 10
-"""The type of an account object."""
-_INFORMATIONAL = 1
+"""The `type_id` of an account in AWS."""
+_SEVERITY_INFORMATIONAL = 1
 _SEVERITIES = {
     Severity.LOW: 2,
     Severity.MEDIUM: 3,
@@ -24,35 +28,37 @@ _SEVERITIES = {
     Severity.CRITICAL: 5,
 }
 _COMPLIANCE = {PostureOutcome.KEPT: 1, PostureOutcome.WAIVED: 2, PostureOutcome.BROKEN: 3, PostureOutcome.UNKNOWN: 0}
-"""Pass, Warning, Fail, Unknown."""
-_NEW = 1
-_SUPPRESSED = 3
-_RESOLVED = 4
+"""The compliance status of each outcome: Pass (1), Warning (2), Fail (3) or Unknown (0)."""
+_STATUS_NEW = 1
+_STATUS_SUPPRESSED = 3
+_STATUS_RESOLVED = 4
 
 
 def ocsf(shown: PostureShown) -> str:
-    """An event for each rule that applies, as JSON Lines."""
+    """Return an event for each rule that applies, as JSON Lines."""
     rows = (row for row in shown.rules if row.outcome != PostureOutcome.NOT_APPLICABLE)
     return "".join(f"{json.dumps(_event(row, shown), ensure_ascii=False)}\n" for row in rows)
 
 
 def _event(row: PostureRuleRow, shown: PostureShown) -> Mapping[str, Any]:
     outcome = PostureOutcome(row.outcome)
-    says = "; ".join(each.says for each in row.observations if each.outcome == row.outcome)
-    fixes = list(dict.fromkeys(each.fix for each in row.observations if each.fix))
-    severity = _SEVERITIES[Severity(row.severity)] if outcome is PostureOutcome.BROKEN else _INFORMATIONAL
+    says = "; ".join(finding.says for finding in row.observations if finding.outcome == row.outcome)
+    fixes = list(dict.fromkeys(finding.fix for finding in row.observations if finding.fix))
+    severity = _SEVERITIES[Severity(row.severity)] if outcome is PostureOutcome.BROKEN else _SEVERITY_INFORMATIONAL
     time = int(shown.at.timestamp() * 1000)
     event = {
-        "category_uid": _CLASS // 1000,
-        "class_uid": _CLASS,
-        "activity_id": _CREATED,
-        "type_uid": _CLASS * 100 + _CREATED,
+        "category_uid": _CLASS_UID // 1000,
+        "class_uid": _CLASS_UID,
+        "activity_id": _ACTIVITY_CREATE,
+        "type_uid": _CLASS_UID * 100 + _ACTIVITY_CREATE,
         "time": time,
         "severity_id": severity,
-        "status_id": {PostureOutcome.WAIVED: _SUPPRESSED, PostureOutcome.KEPT: _RESOLVED}.get(outcome, _NEW),
+        "status_id": {PostureOutcome.WAIVED: _STATUS_SUPPRESSED, PostureOutcome.KEPT: _STATUS_RESOLVED}.get(
+            outcome, _STATUS_NEW
+        ),
         "message": says,
         "metadata": {
-            "version": _SCHEMA,
+            "version": _SCHEMA_VERSION,
             "profiles": ["cloud"],
             "product": {"name": "hsmctl", "vendor_name": "hsmctl", "version": __version__},
         },

@@ -1,4 +1,4 @@
-"""The noun `posture`."""
+"""The command group `hsmctl posture`, with its subcommands."""
 
 from __future__ import annotations
 

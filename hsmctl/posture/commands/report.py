@@ -1,4 +1,7 @@
-"""`posture report` and `posture verify`: a signed report for an auditor."""
+"""The commands `posture report` and `posture verify`, which write a report for an auditor and check its signature.
+
+A report is an HTML or PDF file. If it is signed, the signature is in FILE.sig and the public key in FILE.pem.
+"""
 
 from __future__ import annotations
 
@@ -25,32 +28,33 @@ from hsmctl.posture.posture import PostureOptions
 
 _FORMATS = (".html", ".pdf")
 _MOST_BYTES = 256 * 1024 * 1024
-_HTML = rb"<!DOCTYPE html>.{0,500}<title>CloudHSM security posture"
+_HTML_REPORT_START = rb"<!DOCTYPE html>.{0,500}<title>CloudHSM security posture"
+"""Matches the beginning of an earlier HTML report. A new report may replace only a file that matches this or `_PDF`."""
 _PDF = rb"%PDF-1\.\d\n%\xf0\x9f\x96\xa4"  # WeasyPrint's mark; the title is compressed
-_REPORT = FileKind(earlier=_HTML + b"|" + _PDF, mode=0o644, failure=UsageError)
+_REPORT = FileKind(earlier=_HTML_REPORT_START + b"|" + _PDF, mode=0o644, failure=UsageError)
 _SIGNATURE = replace(SIGNATURE, mode=0o644)
 _PUBLIC_KEY = replace(PUBLIC_KEY, mode=0o644)
-_SIGNED = replace(_REPORT, beside={".sig": _SIGNATURE, ".pem": _PUBLIC_KEY})
+_SIGNED_REPORT = replace(_REPORT, beside={".sig": _SIGNATURE, ".pem": _PUBLIC_KEY})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PostureReportWritten:
-    """A report that was written."""
+    """The answer of `posture report`. The last three fields are None if the report is not signed."""
 
     file: str
     says: str
-    """The verdict in it."""
+    """The totals of the report in one line."""
     signature: str | None
     """The file with the signature."""
     public_key: str | None
     """The file with the key that verifies it."""
     key_sha256: str | None
-    """The key's fingerprint, to tell the recipient in another way."""
+    """The public key's fingerprint, which the signer sends to the recipient over a separate channel."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PostureReportVerified:
-    """Whether a report is as it was signed."""
+    """The answer of `posture verify`: whether the report is unchanged since it was signed."""
 
     file: str
     valid: bool
@@ -60,8 +64,8 @@ class PostureReportVerified:
     """Whether the key came with the report, so that its fingerprint must be compared with the signer's."""
 
 
-def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
-    """Take a format as every command does, and anything else as the file."""
+def _take_format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
+    """Handle `-o`: its value is an output format as in every command, or else the report's file, as with `--out`."""
     if value in USUAL:
         ctx.ensure_object(Session).typed["output"] = value
     elif value is not None:
@@ -91,7 +95,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
     metavar="FORMAT",
     expose_value=False,
     is_eager=True,
-    callback=_format_or_file,
+    callback=_take_format_or_file,
     help="Output format: table, wide, json, jsonl, name. A file name means the same as --out.",
 )
 @passphrase_file_option
@@ -103,26 +107,26 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
     """
     if file != STANDARD_OUTPUT and file.suffix.lower() not in _FORMATS:
         raise UsageError(str(file), "a report is a .html or .pdf file", "--out report.html")
-    kind = _REPORT if key is None else _SIGNED
+    kind = _REPORT if key is None else _SIGNED_REPORT
     check_outputs((file, kind))
-    found = posture_checks(session).check(PostureOptions(ids=clusters))
-    data = html_report(session.out.runnable(found)).encode()
+    results = posture_checks(session).check(PostureOptions(ids=clusters))
+    data = html_report(session.out.runnable(results)).encode()
     if file.suffix.lower() == ".pdf":
         data = pdf(data.decode())
     signature = None if key is None else _sign_report(session, data, key)
     write_output(file, kind, data)
-    shown = document(found)
+    answer = document(results)
     written = PostureReportWritten(
         file=str(file),
-        says=shown.says,
-        signature=str(_beside(file, ".sig")) if signature else None,
-        public_key=str(_beside(file, ".pem")) if signature else None,
+        says=answer.says,
+        signature=str(_companion_file(file, ".sig")) if signature else None,
+        public_key=str(_companion_file(file, ".pem")) if signature else None,
         key_sha256=signature.fingerprint if signature else None,
     )
     if signature:
-        write_output(_beside(file, ".sig"), _SIGNATURE, signature.signature)
-        write_output(_beside(file, ".pem"), _PUBLIC_KEY, signature.public_key.encode())
-    return session.show(WRITTEN, written, region=found.region, code=shown.exit)
+        write_output(_companion_file(file, ".sig"), _SIGNATURE, signature.signature)
+        write_output(_companion_file(file, ".pem"), _PUBLIC_KEY, signature.public_key.encode())
+    return session.show(WRITTEN, written, region=results.region, code=answer.exit)
 
 
 @verb(
@@ -142,23 +146,23 @@ def verify(session: Session, file: Path, key: Path | None, signature: Path | Non
     """
     from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
 
-    key_file = key or _beside(file, ".pem")
-    public = decoded(_read(key_file), str(key_file))
-    valid = signed_by(public, _read(signature or _beside(file, ".sig")), _read(file))
+    key_file = key or _companion_file(file, ".pem")
+    public_key = decoded(_read_file(key_file), str(key_file))
+    valid = signed_by(public_key, _read_file(signature or _companion_file(file, ".sig")), _read_file(file))
     shown = PostureReportVerified(
-        file=str(file), valid=valid, key_sha256=key_fingerprint(public), key_came_along=key is None
+        file=str(file), valid=valid, key_sha256=key_fingerprint(public_key), key_came_along=key is None
     )
     return session.show_local(VERIFIED, shown, code=ExitCode.OK if valid else ExitCode.NO)
 
 
 @dataclass(frozen=True, slots=True)
-class _Signed:
+class _ReportSignature:
     signature: bytes
     public_key: str
     fingerprint: str
 
 
-def _sign_report(session: Session, data: bytes, key: str) -> _Signed:
+def _sign_report(session: Session, data: bytes, key: str) -> _ReportSignature:
     """Sign the report with a key in a file or on a token.
 
     Raises:
@@ -167,17 +171,20 @@ def _sign_report(session: Session, data: bytes, key: str) -> _Signed:
     from hsmctl.key.signing_keys import SigningKeyOpener
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
-    opened = session.connection.use(SigningKeyOpener).open(
+    signing_key = session.connection.use(SigningKeyOpener).open(
         key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key), None), for_hsm=False
     )
-    return _Signed(opened.sign_document(data), opened.public_key, key_fingerprint(opened.public_key))
+    return _ReportSignature(
+        signing_key.sign_document(data), signing_key.public_key, key_fingerprint(signing_key.public_key)
+    )
 
 
-def _beside(file: Path, suffix: str) -> Path:
+def _companion_file(file: Path, suffix: str) -> Path:
+    """Return the path of the report with a further suffix, such as `report.html.sig`."""
     return file.with_name(file.name + suffix)
 
 
-def _read(file: Path) -> bytes:
+def _read_file(file: Path) -> bytes:
     try:
         return read_bytes(file, _MOST_BYTES)
     except OSError as error:

@@ -1,4 +1,8 @@
-"""`posture snapshot` and `posture diff`: what matters for security now, and what has changed since."""
+"""The commands `posture snapshot` and `posture diff`, which save security settings and show what has changed since.
+
+A snapshot lists objects such as HSMs, users and trails with their values, and is stored as JSON. The baseline is the
+snapshot in the state folder, one for each context, that `posture diff` compares with by default.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,8 @@ from hsmctl.posture.posture import PostureOptions
 from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
 from hsmctl.posture.rules.snapshot_change import SnapshotChange, differences, not_compared, values_text, with_authors
 
-_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
+_SNAPSHOT_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
+"""The kind of file that `--out` writes. It may replace only an earlier snapshot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,9 +48,9 @@ class PostureDiff:
     until: datetime
     changes: tuple[SnapshotChange, ...]
     not_compared: tuple[str, ...]
-    """What one of the snapshots could not read."""
+    """A line for each kind of objects that either snapshot could not read."""
     unread: tuple[str, ...]
-    """What could not be read to find out who made the changes."""
+    """A line for each log that could not be read in the search for the authors of the changes."""
 
 
 @verb(
@@ -55,20 +60,22 @@ class PostureDiff:
 )
 @click.argument("clusters", type=Completed("cluster"), nargs=-1, metavar="[CLUSTER]...")
 @click.option("--baseline", is_flag=True, help="Store it as the state that posture diff compares with.")
-@click.option("--out", "file", metavar="FILE", type=OutputPath(_FILE), help="Write it to this file.")
+@click.option("--out", "file", metavar="FILE", type=OutputPath(_SNAPSHOT_FILE), help="Write it to this file.")
 @posture_timeout
 def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, *, baseline: bool) -> int:
     """Save the current security settings, to compare them later with `posture diff`.
 
     It has no secrets and no keys. Exit code 6: something could not be read.
     """
-    found = posture_checks(session).snapshot(PostureOptions(ids=clusters))
-    text = _json(session, found)
+    current = posture_checks(session).snapshot(PostureOptions(ids=clusters))
+    content = _encode_snapshot(session, current)
     if baseline:
-        write_private(_baseline(session), text)
+        write_private(_baseline_path(session), content)
     if file is not None:
-        write_output(file, _FILE, text)
-    return session.show(SNAPSHOT, found, region=found.region, code=ExitCode.PARTIAL if found.unread else ExitCode.OK)
+        write_output(file, _SNAPSHOT_FILE, content)
+    return session.show(
+        SNAPSHOT, current, region=current.region, code=ExitCode.PARTIAL if current.unread else ExitCode.OK
+    )
 
 
 @verb(
@@ -99,31 +106,32 @@ def diff(session: Session, old: Path | None, new: Path | None) -> int:
     changes = differences(before, after)
     unread = tuple[str, ...]()
     if changes and new is None:
-        who, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
-        changes = with_authors(changes, who)
+        authors, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
+        changes = with_authors(changes, authors)
     shown = PostureDiff(
         since=before.at, until=after.at, changes=changes, not_compared=not_compared(before, after), unread=unread
     )
     if new is not None:
-        return session.show_local(DIFF, shown, code=_exit(shown))
-    return session.show(DIFF, shown, region=after.region, code=_exit(shown))
+        return session.show_local(DIFF, shown, code=_exit_code(shown))
+    return session.show(DIFF, shown, region=after.region, code=_exit_code(shown))
 
 
-def _json(session: Session, found: PostureSnapshot) -> bytes:
-    """The snapshot as the JSON answer, whatever format is printed."""
-    origin = Origin(environment=session.connection.context.environment, account=found.account, region=found.region)
-    document = envelope(SNAPSHOT, found, origin, found.at, ())
+def _encode_snapshot(session: Session, current: PostureSnapshot) -> bytes:
+    """Return the snapshot as the command's JSON answer, whichever format is printed."""
+    origin = Origin(environment=session.connection.context.environment, account=current.account, region=current.region)
+    document = envelope(SNAPSHOT, current, origin, current.at, ())
     return indented(document).encode() + b"\n"
 
 
-def _baseline(session: Session) -> Path:
-    """Where the context's baseline is stored."""
+def _baseline_path(session: Session) -> Path:
+    """Return the path of the context's baseline."""
     settings = session.connection.settings
     return settings.state_folder / "posture" / f"{quote(settings.context.name or 'default', safe='')}.json"
 
 
 def _stored_baseline(session: Session) -> Path:
-    path = _baseline(session)
+    """Return the path of the context's baseline. Raises Conflict if none is stored."""
+    path = _baseline_path(session)
     if not path.exists():
         why = "this context has no baseline"
         raise Conflict(
@@ -134,24 +142,24 @@ def _stored_baseline(session: Session) -> Path:
     return path
 
 
-def _exit(shown: PostureDiff) -> ExitCode:
-    if any(each.severity is not Severity.LOW for each in shown.changes):
+def _exit_code(shown: PostureDiff) -> ExitCode:
+    if any(change.severity is not Severity.LOW for change in shown.changes):
         return ExitCode.NO
     return ExitCode.PARTIAL if shown.not_compared else ExitCode.OK
 
 
-def _snapshot_lines(found: PostureSnapshot, page: Page) -> Iterator[str]:
+def _snapshot_lines(shown: PostureSnapshot, page: Page) -> Iterator[str]:
     if page.wide:
         columns: tuple[Column[SnapshotObject], ...] = (
-            Column(title="KIND", cell=lambda each: each.kind),
-            Column(title="NAME", cell=lambda each: each.name),
+            Column(title="KIND", cell=lambda item: item.kind),
+            Column(title="NAME", cell=lambda item: item.name),
             Column(title="VALUES", cell=values_text),
         )
-        yield from table(columns, found.objects, wide=True, width=page.width)
+        yield from table(columns, shown.objects, wide=True, width=page.width)
     else:
-        yield ", ".join(f"{number} {kind}" for kind, number in Counter(each.kind for each in found.objects).items())
-    for each in found.unread:
-        yield f"{Mark.UNREADABLE.glyph} could not read {each.kind} of {each.scope}: {each.why}"
+        yield ", ".join(f"{number} {kind}" for kind, number in Counter(item.kind for item in shown.objects).items())
+    for unread in shown.unread:
+        yield f"{Mark.UNREADABLE.glyph} could not read {unread.kind} of {unread.scope}: {unread.why}"
 
 
 def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
@@ -161,11 +169,11 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
     if shown.changes:
         columns: tuple[Column[SnapshotChange], ...] = (
             Column(title="", cell=lambda change: change.severity.mark.glyph),
-            Column(title="CHANGE", cell=lambda each: each.word),
-            Column(title="WHAT", cell=lambda each: f"{each.kind} {each.name}"),
-            Column(title="BY", cell=lambda each: each.who or "unknown"),
-            Column(title="CLUSTER", cell=lambda each: each.scope, wide=True),
-            Column(title="VALUES", cell=lambda each: each.says),
+            Column(title="CHANGE", cell=lambda change: change.word),
+            Column(title="WHAT", cell=lambda change: f"{change.kind} {change.name}"),
+            Column(title="BY", cell=lambda change: change.who or "unknown"),
+            Column(title="CLUSTER", cell=lambda change: change.scope, wide=True),
+            Column(title="VALUES", cell=lambda change: change.says),
         )
         yield ""
         yield from table(columns, shown.changes, wide=page.wide, width=page.width)
@@ -176,21 +184,24 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
 
 
 def _level(change: SnapshotChange) -> Level:
-    """Every change is at least a warning, however mild it is."""
+    """Return the level of a change for monitoring. Even the mildest change is a warning."""
     return max(change.severity.level, Level.WARNING)
 
 
 def _diff_check(shown: PostureDiff) -> Check:
+    """Return the verdict for monitoring formats such as Nagios, with a case for each change."""
     levels = [_level(change) for change in shown.changes]
     level = max(levels, default=Level.UNKNOWN if shown.not_compared else Level.OK)
-    says = "; ".join(f"{each.kind} {each.name} {each.word}" for each in shown.changes[:5]) or "nothing has changed"
+    says = (
+        "; ".join(f"{change.kind} {change.name} {change.word}" for change in shown.changes[:5]) or "nothing has changed"
+    )
     cases = [
         Case(
-            labels={"kind": each.kind, "name": each.name, "scope": each.scope},
-            level=_level(each),
-            says=f"{each.word}: {each.says}",
+            labels={"kind": change.kind, "name": change.name, "scope": change.scope},
+            level=_level(change),
+            says=f"{change.word}: {change.says}",
         )
-        for each in shown.changes
+        for change in shown.changes
     ]
     return Check(level=level, says=says, figures={"changes": len(shown.changes)}, cases=cases)
 
@@ -199,14 +210,14 @@ SNAPSHOT: View[PostureSnapshot] = View(
     schema="posture.snapshot@1",
     document=PostureSnapshot,
     lines=_snapshot_lines,
-    names=lambda found: [each.name for each in found.objects],
-    items=lambda found: found.objects,
+    names=lambda shown: [item.name for item in shown.objects],
+    items=lambda shown: shown.objects,
 )
 DIFF: View[PostureDiff] = View(
     schema="posture.diff@1",
     document=PostureDiff,
     lines=_diff_lines,
-    names=lambda shown: [each.name for each in shown.changes],
+    names=lambda shown: [change.name for change in shown.changes],
     items=lambda shown: shown.changes,
     check=_diff_check,
 )

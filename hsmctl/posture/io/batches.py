@@ -1,4 +1,4 @@
-"""Sends a request for each of many objects, a few at a time, because AWS limits the requests of a second."""
+"""Sends a request for each of many objects, a few at a time, because AWS limits the requests per second."""
 
 from __future__ import annotations
 
@@ -13,15 +13,18 @@ from hsmctl.connection import Connection
 Target = TypeVar("Target")
 Value = TypeVar("Value")
 
-_AT_ONCE = 5
+_BATCH_SIZE = 5
 
 
 def in_batches(connection: Connection, targets: Sequence[Target], read: Callable[[Target], Value]) -> list[Value]:
-    """What is read of each target, in their order; raises the error of the first that fails."""
+    """Call `read` for each target, and return the results in the order of the targets.
+
+    Raises the error of the first target that fails, or that has no answer within the command's time limit.
+    """
     clock = connection.clock
     values = list[Value]()
-    for start in range(0, len(targets), _AT_ONCE):
-        batch = targets[start : start + _AT_ONCE]
+    for start in range(0, len(targets), _BATCH_SIZE):
+        batch = targets[start : start + _BATCH_SIZE]
         outcomes = dict(FanOut(batch, read, clock).outcomes(end_of_limit(clock)))
         for index in range(len(batch)):
             outcome = outcomes.get(index) or late("AWS")

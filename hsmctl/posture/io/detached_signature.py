@@ -1,4 +1,4 @@
-"""Checks a detached signature, as `openssl dgst -verify` does."""
+"""Checks the detached signature of a report for `posture verify`, as `openssl dgst -verify` does."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from hsmctl.base.errors import UsageError
 
 
 def signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
-    """Return whether the key signed this data: with SHA-256, or an EC key with a stronger hash.
+    """Return whether the signature of the data is valid for this public key, which is in PEM form.
 
-    Raises:
-        UsageError: it is not an RSA or EC public key.
+    RSA signatures use PKCS#1 v1.5 with SHA-256, and ECDSA signatures SHA-256, SHA-384 or SHA-512. Raises UsageError if
+    the key is not an RSA or EC public key.
     """
     try:
         key = load_pem_public_key(public_key.encode())

@@ -1,4 +1,4 @@
-"""Builds HTML from elements, so that text from AWS and HSMs always stays text."""
+"""Builds the HTML of the posture report from elements, so that text from AWS and HSMs is always escaped."""
 
 from __future__ import annotations
 
@@ -7,28 +7,34 @@ from xml.etree.ElementTree import Element, SubElement, tostring
 from hsmctl.base.text_format import printable
 
 Child = Element | str | None
-"""An element, text, or nothing."""
+"""The content of an element: another element, text, or None, which is left out."""
 
 
 def tag(name: str, *children: Child, **attributes: object) -> Element:
-    """An element; `class_` and `text_anchor` stand for the attributes `class` and `text-anchor`."""
-    element = Element(name, {word.rstrip("_").replace("_", "-"): str(value) for word, value in attributes.items()})
-    last: Element | None = None
+    """Return an element with this content.
+
+    In the names of attributes, a trailing underscore is dropped and any other becomes a hyphen: `class_` is `class`,
+    and `text_anchor` is `text-anchor`.
+    """
+    element = Element(
+        name, {keyword.rstrip("_").replace("_", "-"): str(value) for keyword, value in attributes.items()}
+    )
+    last_element: Element | None = None
     for child in children:
         if isinstance(child, str):
             text = printable(child)
-            if last is None:
+            if last_element is None:
                 element.text = (element.text or "") + text
             else:
-                last.tail = (last.tail or "") + text
+                last_element.tail = (last_element.tail or "") + text
         elif child is not None:
             element.append(child)
-            last = child
+            last_element = child
     return element
 
 
 def page(title: str, style: str, *body: Child) -> str:
-    """A whole HTML page that loads nothing from elsewhere."""
+    """Return a whole HTML page with this CSS, and with a content security policy that forbids loading anything."""
     head = tag("head", tag("meta", charset="utf-8"), tag("title", title))
     policy = "default-src 'none'; style-src 'unsafe-inline'"
     SubElement(head, "meta", {"http-equiv": "Content-Security-Policy", "content": policy})

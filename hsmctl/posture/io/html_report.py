@@ -1,4 +1,9 @@
-"""The results of a posture check as one HTML page for somebody who has never seen hsmctl."""
+"""Renders the results of a posture check as one HTML page, for an auditor who has never seen hsmctl.
+
+`posture report` writes the page to a file. Each result is that of one rule for a cluster or the account, and has one or
+more findings in its field `observations`. The outcome BROKEN means failed, and KEPT means passed. A field `says` holds
+a sentence for people.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +22,23 @@ from hsmctl.posture.rules.judge import PostureResult
 from hsmctl.posture.rules.observation import Observation, PostureOutcome
 from hsmctl.posture.rules.rule import RuleGroup
 
-_FIRST_STEPS = 8
+_RULES_IN_SUMMARY = 8
 """How many failed rules the summary names."""
-_LOCKED = {"true": "yes", "false": "no"}
-_OPEN = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
+_LOCKED_TEXTS = {"true": "yes", "false": "no"}
+_OPEN_OUTCOMES = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
 
 
 def html_report(report: PostureReport) -> str:
-    """The whole page; it loads nothing from elsewhere and reads well in print and without colour."""
+    """Return the whole page. It loads nothing from elsewhere, and reads well in print and without colour."""
     style = resources.files("hsmctl.posture").joinpath("report.css").read_text(encoding="utf-8")
     title = f"CloudHSM security posture, account {report.account}, {report.region}"
-    body = [*_summary(report), *_clusters(report), *_users(report), *_chapters(report), *_ends(report)]
+    body = [
+        *_summary_chapter(report),
+        *_clusters_chapter(report),
+        *_users_chapter(report),
+        *_rule_chapters(report),
+        *_closing_chapters(report),
+    ]
     return page(f"{title} (lab)" if report.of_lab else title, style, *_header(report), _contents(body), *body)
 
 
@@ -38,27 +49,27 @@ def _header(report: PostureReport) -> Iterator[Child]:
         says = "This report covers hsmctl's emulated lab. It is not evidence about a real account or HSM."
         yield tag("p", tag("strong", says), class_="lead")
     yield tag("p", f"Account {report.account}, region {report.region}: {names}", class_="muted")
-    made = f"Checked on {report.at:%Y-%m-%d at %H:%M} UTC by {report.made_by} with hsmctl {__version__}"
-    yield tag("p", made, class_="muted")
+    origin = f"Checked on {report.at:%Y-%m-%d at %H:%M} UTC by {report.made_by} with hsmctl {__version__}"
+    yield tag("p", origin, class_="muted")
 
 
 def _contents(body: Sequence[Child]) -> Element:
-    """A link to each chapter; gives the chapters their ids."""
+    """Return the table of contents, and give each chapter's heading in `body` the id that its link needs."""
     links = []
-    for number, heading in enumerate(each for each in body if isinstance(each, Element) and each.tag == "h2"):
+    for number, heading in enumerate(child for child in body if isinstance(child, Element) and child.tag == "h2"):
         heading.set("id", f"chapter-{number}")
         links.append(tag("li", tag("a", heading.text, href=f"#chapter-{number}")))
     return tag("nav", tag("h2", "Contents"), tag("ol", *links))
 
 
-def _users(report: PostureReport) -> Iterator[Child]:
-    """The users of each cluster."""
+def _users_chapter(report: PostureReport) -> Iterator[Child]:
+    """Yield the chapter with a table of each cluster's HSM users."""
     if report.clusters:
         yield tag("h2", "HSM users")
     for cluster in report.clusters:
         yield tag("h3", cluster.name or cluster.cluster_id)
         rows = [
-            (user.name, user.role, user.mfa or "no", user.quorum or "no", _LOCKED.get(user.locked, user.locked))
+            (user.name, user.role, user.mfa or "no", user.quorum or "no", _LOCKED_TEXTS.get(user.locked, user.locked))
             for user in report.users.get(cluster.cluster_id, ())
         ]
         head = tag("tr", *(tag("th", name) for name in ("User", "Role", "MFA", "Approver", "Locked")))
@@ -66,44 +77,49 @@ def _users(report: PostureReport) -> Iterator[Child]:
         yield table if rows else tag("p", "The users could not be read.")
 
 
-def _summary(report: PostureReport) -> Iterator[Child]:
-    """The verdict in a sentence, the rules by chapter, and the most severe findings."""
-    by_outcome = {each: [one for one in report.results if one.outcome is each] for each in PostureOutcome}
+def _summary_chapter(report: PostureReport) -> Iterator[Child]:
+    """Yield the first chapter: the verdict in a sentence, a chart of the outcomes, and the most severe findings."""
+    by_outcome = {
+        outcome: [result for result in report.results if result.outcome is outcome] for outcome in PostureOutcome
+    }
     broken = by_outcome[PostureOutcome.BROKEN]
     yield tag("h2", "Summary")
     yield tag("p", _verdict(broken, len(by_outcome[PostureOutcome.UNKNOWN])), class_="lead")
-    signs = [f"{SYMBOLS[each]} {each.word}: {len(found)}" for each, found in by_outcome.items() if found]
-    yield tag("p", " · ".join(signs))
-    yield chapter_bars(outcome_counts([(each.rule.group.heading, each.outcome) for each in report.results]))
+    totals = [
+        f"{SYMBOLS[outcome]} {outcome.word}: {len(results)}" for outcome, results in by_outcome.items() if results
+    ]
+    yield tag("p", " · ".join(totals))
+    yield chapter_bars(outcome_counts([(result.rule.group.heading, result.outcome) for result in report.results]))
     if broken:
         yield tag("h3", "The most severe findings")
         rows = [
-            tag("tr", tag("td", each.severity), tag("td", each.rule.rule_id, class_="id"), *_finding(each))
-            for each in broken[:_FIRST_STEPS]
+            tag("tr", tag("td", result.severity), tag("td", result.rule.rule_id, class_="id"), *_summary_cells(result))
+            for result in broken[:_RULES_IN_SUMMARY]
         ]
         head = tag("tr", tag("th", "Severity"), tag("th", "Rule"), tag("th", "Finding"), tag("th", "Why it matters"))
         yield tag("table", head, *rows)
-    if more := broken[_FIRST_STEPS:]:
+    if more := broken[_RULES_IN_SUMMARY:]:
         yield tag("p", f"and {len(more)} more, in the chapters below", class_="muted")
 
 
-def _verdict(broken: Sequence[PostureResult], unknown: int) -> str:
-    severities = [each.severity for each in broken]
-    told = ", ".join(f"{severities.count(each)} {each}" for each in Severity if each in severities)
-    says = f"{counted(len(broken), 'requirement')} not met ({told})" if broken else "All checked rules passed"
-    if unknown:
-        return f"{says}; {counted(unknown, 'requirement')} could not be checked."
+def _verdict(broken: Sequence[PostureResult], unknown_count: int) -> str:
+    severities = [result.severity for result in broken]
+    breakdown = ", ".join(f"{severities.count(severity)} {severity}" for severity in Severity if severity in severities)
+    says = f"{counted(len(broken), 'requirement')} not met ({breakdown})" if broken else "All checked rules passed"
+    if unknown_count:
+        return f"{says}; {counted(unknown_count, 'requirement')} could not be checked."
     return f"{says}."
 
 
-def _finding(result: PostureResult) -> Iterator[Element]:
-    first, *others = (each for each in result.observations if each.outcome is result.outcome)
+def _summary_cells(result: PostureResult) -> Iterator[Element]:
+    """Yield two table cells for a failed rule: its first finding, and why the rule matters."""
+    first, *others = (finding for finding in result.observations if finding.outcome is result.outcome)
     yield tag("td", shorten(first.says, 100, placeholder=" …"), f" and {len(others):,} more" if others else "")
     yield tag("td", result.rule.why)
 
 
-def _clusters(report: PostureReport) -> Iterator[Child]:
-    """Each cluster with its HSMs, zone by zone."""
+def _clusters_chapter(report: PostureReport) -> Iterator[Child]:
+    """Yield the chapter that shows each cluster with its HSMs, zone by zone."""
     if report.clusters:
         yield tag("h2", "Clusters")
     for cluster in report.clusters:
@@ -115,54 +131,62 @@ def _clusters(report: PostureReport) -> Iterator[Child]:
         yield zones(cluster)
 
 
-def _chapters(report: PostureReport) -> Iterator[Child]:
-    """Every control with its evidence, chapter by chapter."""
+def _rule_chapters(report: PostureReport) -> Iterator[Child]:
+    """Yield a chapter for each group of rules, with every result and its evidence."""
     for group in RuleGroup:
-        found = [each for each in report.results if each.rule.group is group]
-        if found:
+        results = [result for result in report.results if result.rule.group is group]
+        if results:
             yield tag("h2", group.heading)
-            yield from (_control(each, report) for each in found)
+            yield from (_rule_section(result, report) for result in results)
 
 
-def _control(result: PostureResult, report: PostureReport) -> Element:
+def _rule_section(result: PostureResult, report: PostureReport) -> Element:
+    """Return the section for one result: the requirement, its outcome, the findings, the fixes and the source."""
     rule = result.rule
     outcome = result.outcome
-    word = f"{SYMBOLS[outcome]} {outcome.word}" + (f", {result.severity}" if outcome in _OPEN else "")
-    several = len(report.clusters) > 1 and result.scope != report.account
-    steps = dict.fromkeys(each.fix for each in result.observations if each.fix and each.outcome in _OPEN)
+    outcome_text = f"{SYMBOLS[outcome]} {outcome.word}" + (f", {result.severity}" if outcome in _OPEN_OUTCOMES else "")
+    names_cluster = len(report.clusters) > 1 and result.scope != report.account
+    steps = dict.fromkeys(
+        finding.fix for finding in result.observations if finding.fix and finding.outcome in _OPEN_OUTCOMES
+    )
     return tag(
         "div",
         tag("h3", f"{rule.rule_id} ", rule.says[:1].upper() + rule.says[1:]),
-        tag("p", tag("span", word, class_="word"), f" · {result.scope}" if several else ""),
-        tag("ul", *(tag("li", *_evidence(each, report)) for each in result.observations)),
-        tag("p", f"Why it matters: {rule.why}.") if outcome in _OPEN else None,
+        tag("p", tag("span", outcome_text, class_="word"), f" · {result.scope}" if names_cluster else ""),
+        tag("ul", *(tag("li", *_evidence(finding, report)) for finding in result.observations)),
+        tag("p", f"Why it matters: {rule.why}.") if outcome in _OPEN_OUTCOMES else None,
         *(tag("p", "Next step: ", tag("code", step)) for step in steps),
         tag("p", f"Source: {rule.basis}", class_="muted"),
         class_=f"control {outcome} {result.severity}",
     )
 
 
-def _evidence(seen: Observation, report: PostureReport) -> Iterator[Child]:
-    """What was seen, how it is known, and when."""
-    yield seen.says
-    if seen.waiver:
-        yield f" (accepted: {seen.waiver})"
-    if seen.grade is not None:
-        yield tag("span", f" [{seen.grade}, {seen.at or report.at:%Y-%m-%d %H:%M} UTC]", class_="muted")
+def _evidence(finding: Observation, report: PostureReport) -> Iterator[Child]:
+    """Yield the text of a finding, with its waiver, and with how and when it was established."""
+    yield finding.says
+    if finding.waiver:
+        yield f" (accepted: {finding.waiver})"
+    if finding.grade is not None:
+        yield tag("span", f" [{finding.grade}, {finding.at or report.at:%Y-%m-%d %H:%M} UTC]", class_="muted")
 
 
-def _ends(report: PostureReport) -> Iterator[Child]:
-    """Waivers, what could not be seen, and how to read the report."""
-    waived = [(one, each) for one in report.results for each in one.observations if each.waiver]
+def _closing_chapters(report: PostureReport) -> Iterator[Child]:
+    """Yield the last chapters: the waived findings, what could not be checked, and how to read the report."""
+    waived = [(result, finding) for result in report.results for finding in result.observations if finding.waiver]
     if waived:
         yield tag("h2", "Accepted findings")
-        yield tag("ul", *(tag("li", f"{one.rule.rule_id}: {each.says}: {each.waiver}") for one, each in waived))
-    unseen = [
-        (one, each) for one in report.results for each in one.observations if each.outcome is PostureOutcome.UNKNOWN
+        yield tag(
+            "ul", *(tag("li", f"{result.rule.rule_id}: {finding.says}: {finding.waiver}") for result, finding in waived)
+        )
+    unchecked = [
+        (result, finding)
+        for result in report.results
+        for finding in result.observations
+        if finding.outcome is PostureOutcome.UNKNOWN
     ]
-    if unseen:
+    if unchecked:
         yield tag("h2", "What could not be checked")
-        yield tag("ul", *(tag("li", f"{one.rule.rule_id}: {each.says}") for one, each in unseen))
+        yield tag("ul", *(tag("li", f"{result.rule.rule_id}: {finding.says}") for result, finding in unchecked))
     yield tag("h2", "How to read this report")
     yield tag(
         "p",

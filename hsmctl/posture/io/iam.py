@@ -1,4 +1,4 @@
-"""Reads IAM: the root user, the credential report, and the policies of all users and roles."""
+"""Reads IAM for the posture check: the root user, the credential report, and the policies of all users and roles."""
 
 from __future__ import annotations
 
@@ -18,35 +18,39 @@ from hsmctl.connection import Connection, Service
 from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser, statements_of
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
-_OF_SERVICES = "/aws-service-role/"
+_SERVICE_LINKED_PATH = "/aws-service-role/"
 """The path of roles that only AWS services can use."""
 _ROOT = "<root_account>"
 _REPORT_TRIES = 20
 _KINDS = ["User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"]
-_PAGE = 1000
+_PAGE_SIZE = 1000
 _JUST_NOW = timedelta(minutes=5)
+"""The age up to which a credential report counts as current, so that findings do not mention its time."""
 
 Policies = Mapping[str, tuple[PolicyStatement, ...]]
+"""The statements of each managed policy, by its ARN."""
 
 
 class AwsAccountAccess(Service):
-    """IAM: who may do what. Each method raises Denied if IAM does not allow the call, and Unreachable."""
+    """Reads who may do what in the account.
+
+    Each method raises Denied if IAM does not allow the call, and Unreachable if AWS does not answer.
+    """
 
     def root(self) -> RootUser:
-        """The account's root user."""
+        """Return whether the account's root user has MFA, access keys and a password."""
         with translated("iam:GetAccountSummary"):
-            found = self._iam.get_account_summary()["SummaryMap"]
+            summary = self._iam.get_account_summary()["SummaryMap"]
         return RootUser(
-            has_mfa=bool(found.get("AccountMFAEnabled")),
-            has_access_keys=bool(found.get("AccountAccessKeysPresent")),
-            has_password=bool(found.get("AccountPasswordPresent", True)),
+            has_mfa=bool(summary.get("AccountMFAEnabled")),
+            has_access_keys=bool(summary.get("AccountAccessKeysPresent")),
+            has_password=bool(summary.get("AccountPasswordPresent", True)),
         )
 
     def users(self) -> tuple[IamUser, ...]:
-        """All users of the credential report, which IAM writes anew if it is older than four hours.
+        """Return all users of the credential report, which IAM writes anew if it is older than four hours.
 
-        Raises:
-            Unreachable: IAM did not finish the report in time.
+        Raises Unreachable if IAM does not finish the report in time.
         """
         for _ in range(_REPORT_TRIES):
             with translated("iam:GenerateCredentialReport"):
@@ -62,30 +66,30 @@ class AwsAccountAccess(Service):
         written = report["GeneratedTime"].astimezone(UTC)
         reported = written if self.clock.now() - written > _JUST_NOW else None
         rows = csv.DictReader(io.StringIO(report["Content"].decode()))
-        return tuple(_user(row, reported) for row in rows if row["user"] != _ROOT)
+        return tuple(_parse_user(row, reported) for row in rows if row["user"] != _ROOT)
 
     def principals(self) -> tuple[Principal, ...]:
-        """All users, groups and roles with their policies, without the roles that only AWS services can use."""
-        found: dict[str, list[dict[str, Any]]] = {}
+        """Return all users, groups and roles with their policies, except the roles that only AWS services can use."""
+        details: dict[str, list[dict[str, Any]]] = {}
         with translated("iam:GetAccountAuthorizationDetails"):
-            asked: dict[str, Any] = {"Filter": _KINDS, "MaxItems": _PAGE}
+            request: dict[str, Any] = {"Filter": _KINDS, "MaxItems": _PAGE_SIZE}
             while True:
-                page = self._iam.get_account_authorization_details(**asked)
+                page = self._iam.get_account_authorization_details(**request)
                 for name, rows in page.items():
                     if isinstance(rows, list):
-                        found.setdefault(name, []).extend(rows)
+                        details.setdefault(name, []).extend(rows)
                 if not page.get("IsTruncated"):
                     break
-                asked["Marker"] = page["Marker"]
-        return tuple(_principals(found))
+                request["Marker"] = page["Marker"]
+        return tuple(_parse_principals(details))
 
     def host_roles(self, instance_ids: Sequence[str]) -> Mapping[str, str]:
-        """The instance profile of each instance, "" if it has none."""
+        """Return the ARN of each instance's profile by the instance's id; it is empty if there is no profile."""
         if not instance_ids:
             return {}
         with translated("ec2:DescribeInstances"):
-            found = pages(self.aws.client("ec2").describe_instances, InstanceIds=list(instance_ids))
-            rows = [row for page in found for group in page["Reservations"] for row in group["Instances"]]
+            instance_pages = pages(self.aws.client("ec2").describe_instances, InstanceIds=list(instance_ids))
+            rows = [row for page in instance_pages for group in page["Reservations"] for row in group["Instances"]]
         return {row["InstanceId"]: row.get("IamInstanceProfile", {}).get("Arn", "") for row in rows}
 
     @cached_property
@@ -93,70 +97,78 @@ class AwsAccountAccess(Service):
         return self.aws.client("iam")
 
 
-def _user(row: Mapping[str, str], reported: datetime | None) -> IamUser:
-    """A row of the credential report (IAM user guide, credential reports)."""
-    since = [row[f"access_key_{each}_last_rotated"] for each in (1, 2) if row[f"access_key_{each}_active"] == "true"]
+def _parse_user(row: Mapping[str, str], reported: datetime | None) -> IamUser:
+    """Parse a row of the credential report (IAM user guide, credential reports).
+
+    Args:
+        reported: When IAM wrote the report; None if that was just now.
+    """
+    key_dates = [
+        row[f"access_key_{number}_last_rotated"] for number in (1, 2) if row[f"access_key_{number}_active"] == "true"
+    ]
     return IamUser(
         name=row["user"],
         has_password=row["password_enabled"] == "true",  # noqa: S105 - a column
         has_mfa=row["mfa_active"] == "true",
-        keys_since=tuple(None if each == "N/A" else datetime.fromisoformat(each) for each in since),
+        keys_since=tuple(None if date == "N/A" else datetime.fromisoformat(date) for date in key_dates),
         reported=reported,
     )
 
 
-def _principals(found: Mapping[str, list[dict[str, Any]]]) -> Iterator[Principal]:
+def _parse_principals(details: Mapping[str, list[dict[str, Any]]]) -> Iterator[Principal]:
+    """Parse the lists of GetAccountAuthorizationDetails. Each user also gets the policies of its groups."""
     managed = {
         row["Arn"]: statements_of(version["Document"], row["Arn"].rpartition("/")[2], row["Arn"])
-        for row in found.get("Policies", ())
+        for row in details.get("Policies", ())
         for version in row.get("PolicyVersionList", ())
         if version.get("IsDefaultVersion")
     }
-    groups = {row["GroupName"]: _principal("Group", row, managed) for row in found.get("GroupDetailList", ())}
+    groups = {row["GroupName"]: _parse_principal("Group", row, managed) for row in details.get("GroupDetailList", ())}
     yield from groups.values()
-    for row in found.get("UserDetailList", ()):
-        user = _principal("User", row, managed)
-        its = [
-            groups.get(name) or Principal(name=f"group/{name}", statements=_unread(f"the group {name}"))
+    for row in details.get("UserDetailList", ()):
+        user = _parse_principal("User", row, managed)
+        user_groups = [
+            groups.get(name) or Principal(name=f"group/{name}", statements=_unknown_policy(f"the group {name}"))
             for name in row.get("GroupList", ())
         ]
         yield replace(
             user,
-            statements=tuple(each for holder in (user, *its) for each in holder.statements),
-            groups=tuple(group.arn for group in its),
-            attached={policy: arn for holder in (*its, user) for policy, arn in holder.attached.items()},
+            statements=tuple(statement for holder in (user, *user_groups) for statement in holder.statements),
+            groups=tuple(group.arn for group in user_groups),
+            attached={policy: arn for holder in (*user_groups, user) for policy, arn in holder.attached.items()},
         )
-    for row in found.get("RoleDetailList", ()):
-        if not row.get("Path", "").startswith(_OF_SERVICES):
-            yield _principal("Role", row, managed)
+    for row in details.get("RoleDetailList", ()):
+        if not row.get("Path", "").startswith(_SERVICE_LINKED_PATH):
+            yield _parse_principal("Role", row, managed)
 
 
-def _principal(kind: str, row: Mapping[str, Any], managed: Policies) -> Principal:
-    """A user, group or role with its own inline and attached policies."""
+def _parse_principal(kind: str, row: Mapping[str, Any], managed: Policies) -> Principal:
+    """Parse a user, group or role with its own inline and attached policies; `kind` is `User`, `Group` or `Role`."""
     arn = row["Arn"]
-    attached = [each["PolicyArn"] for each in row.get("AttachedManagedPolicies", ())]
+    attached = [policy["PolicyArn"] for policy in row.get("AttachedManagedPolicies", ())]
     inline = [
-        statements_of(each["PolicyDocument"], each["PolicyName"], arn) for each in row.get(f"{kind}PolicyList", ())
+        statements_of(policy["PolicyDocument"], policy["PolicyName"], arn)
+        for policy in row.get(f"{kind}PolicyList", ())
     ]
-    policies = (*inline, *(managed.get(each) or _unread(each) for each in attached))
+    policies = (*inline, *(managed.get(policy_arn) or _unknown_policy(policy_arn) for policy_arn in attached))
     boundary = row.get("PermissionsBoundary", {}).get("PermissionsBoundaryArn")
     return Principal(
         name=f"{kind.lower()}/{row[f'{kind}Name']}",
         arn=arn,
-        statements=tuple(each for policy in policies for each in policy),
-        boundary=managed.get(boundary) or _unread(boundary) if boundary else None,
+        statements=tuple(statement for policy in policies for statement in policy),
+        boundary=managed.get(boundary) or _unknown_policy(boundary) if boundary else None,
         attached=dict.fromkeys(attached, arn),
-        tags={each["Key"]: each["Value"] for each in row.get("Tags", ())},
+        tags={tag["Key"]: tag["Value"] for tag in row.get("Tags", ())},
         trust_policy=row.get("AssumeRolePolicyDocument") or {},
-        profiles=tuple(each["Arn"] for each in row.get("InstanceProfileList", ())),
+        profiles=tuple(profile["Arn"] for profile in row.get("InstanceProfileList", ())),
     )
 
 
-def _unread(name: str) -> tuple[PolicyStatement, ...]:
-    """Stands for a policy that is missing from the answer, and may allow anything."""
+def _unknown_policy(name: str) -> tuple[PolicyStatement, ...]:
+    """Return a stand-in for a policy that is missing from IAM's answer, and so may allow anything."""
     return (PolicyStatement(allows=True, actions=("*",), source=name, doubt=f"IAM did not return {name}"),)
 
 
 def iam_trail(connection: Connection) -> AwsCloudTrail:
-    """The event history of the region in which AWS records changes in IAM."""
+    """Return CloudTrail's event history in the region where AWS records changes to IAM."""
     return AwsCloudTrail(connection, iam_region(connection.account.region))

@@ -1,4 +1,4 @@
-"""Turns the HTML report into a PDF, with WeasyPrint from the extra `report`."""
+"""Converts the HTML page of `posture report` to a PDF, with WeasyPrint from the optional extra `report`."""
 
 from __future__ import annotations
 
@@ -9,11 +9,7 @@ from hsmctl.base.extras import install_command, system_install_command
 
 
 def pdf(html: str) -> bytes:
-    """The page as a PDF.
-
-    Raises:
-        UsageError: WeasyPrint or a library that it needs is not installed.
-    """
+    """Return the HTML page as a PDF. Raises UsageError if WeasyPrint or a library that it needs is not installed."""
     try:
         from weasyprint import HTML
     except ImportError as error:
@@ -23,7 +19,7 @@ def pdf(html: str) -> bytes:
             apt="libpango-1.0-0 libpangoft2-1.0-0 libharfbuzz-subset0", dnf="pango", brew="pango"
         )
         raise UsageError("a PDF", "WeasyPrint needs the library Pango", fix) from error
-    # It warns about each property that it does not know; the page is made for browsers too.
+    # WeasyPrint warns about each CSS property that it does not know, and the page has some for browsers.
     logging.getLogger("weasyprint").setLevel(logging.ERROR)
-    made: bytes = HTML(string=html).write_pdf()
-    return made
+    content: bytes = HTML(string=html).write_pdf()
+    return content

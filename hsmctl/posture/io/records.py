@@ -1,4 +1,10 @@
-"""Reads what records and reports events: CloudTrail's trails, alarms, and the log groups of HSMs."""
+"""Reads trails, alarms, event rules and log groups from AWS, for the posture rules about logs and alarms (LG).
+
+A recipient is an action of an alarm or a target of an event rule; for an SNS topic, this module also finds out whether
+a notification would reach anybody. A watch is an EventBridge rule or a metric filter that matches deletions in
+CloudHSM. If a detail cannot be read, the reason goes into the field `unread` of its object, and the rest is still
+returned.
+"""
 
 from __future__ import annotations
 
@@ -20,23 +26,26 @@ from hsmctl.posture.rules.event_pattern import matched_by_filter, matched_by_rul
 from hsmctl.posture.rules.log_rules import SERVICE_ROLE
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm, Recipient, Trail, TrailBucket
 
-_PREFIX = "/aws/cloudhsm/"
+_LOG_GROUP_PREFIX = "/aws/cloudhsm/"
 _SILENT_SERVICES = ("automate", "autoscaling", "ec2", "firehose", "logs", "swf")
-"""Actions and targets that act or store, and notify nobody."""
+"""The services whose alarm actions and event targets act or store, and notify nobody."""
 _Row = Mapping[str, Any]
 
 
 class AwsAccountRecords(Service):
-    """CloudTrail, CloudWatch, CloudWatch Logs, EventBridge and SNS of a region."""
+    """Reads CloudTrail, CloudWatch, CloudWatch Logs, EventBridge and SNS in one region."""
 
     def trails(self) -> tuple[Trail, ...]:
-        """The trails that cover the region, also those of other regions and of the organization."""
+        """Return the trails that cover the region, including those of other regions and of the organization."""
         with translated("cloudtrail:DescribeTrails"):
-            found = self.aws.client("cloudtrail").describe_trails(includeShadowTrails=True)["trailList"]
-        here = [raw for raw in found if raw.get("IsMultiRegionTrail") or f":{self.account.region}:" in raw["TrailARN"]]
-        return tuple(in_batches(self.connection, here, self._trail))
+            all_trails = self.aws.client("cloudtrail").describe_trails(includeShadowTrails=True)["trailList"]
+        covering_trails = [
+            raw for raw in all_trails if raw.get("IsMultiRegionTrail") or f":{self.account.region}:" in raw["TrailARN"]
+        ]
+        return tuple(in_batches(self.connection, covering_trails, self._read_trail))
 
-    def _trail(self, raw: _Row) -> Trail:
+    def _read_trail(self, raw: _Row) -> Trail:
+        """Add the status, selectors and bucket to a row of DescribeTrails."""
         client = self.aws.client("cloudtrail")
         name = raw["TrailARN"]
         home_region, owner = name.split(":")[3:5]
@@ -44,7 +53,7 @@ class AwsAccountRecords(Service):
             name=raw["Name"],
             owner=owner,
             home_region=raw.get("HomeRegion", home_region),
-            bucket=self._bucket(raw.get("S3BucketName", "")),
+            bucket=self._read_bucket(raw.get("S3BucketName", "")),
             is_validated=bool(raw.get("LogFileValidationEnabled")),
             of_organization=bool(raw.get("IsOrganizationTrail")),
             prefix=raw.get("S3KeyPrefix", "").strip("/"),
@@ -69,7 +78,7 @@ class AwsAccountRecords(Service):
             active_at=max(filter(None, map(status.get, ("LatestDeliveryTime", "StartLoggingTime"))), default=None),
         )
 
-    def _bucket(self, name: str) -> TrailBucket:
+    def _read_bucket(self, name: str) -> TrailBucket:
         try:
             with translated("s3:GetLifecycleConfiguration"):
                 rules = self.aws.client("s3").get_bucket_lifecycle_configuration(Bucket=name)["Rules"]
@@ -80,33 +89,34 @@ class AwsAccountRecords(Service):
         return TrailBucket(name=name, life_cycle=rules)
 
     def _is_foreign(self, bucket: str) -> bool:
-        """Whether the account is known not to own the bucket."""
+        """Return whether the bucket is known to belong to another account."""
         try:
             with translated("s3:ListAllMyBuckets"):
-                found = pages(self.aws.client("s3").list_buckets, "ContinuationToken", Prefix=bucket)
-                return all(row["Name"] != bucket for page in found for row in page.get("Buckets", ()))
+                bucket_pages = pages(self.aws.client("s3").list_buckets, "ContinuationToken", Prefix=bucket)
+                return all(row["Name"] != bucket for page in bucket_pages for row in page.get("Buckets", ()))
         except HsmctlError:
             return False
 
     def alarms(self) -> tuple[MetricAlarm, ...]:
-        """The alarms on metrics of CloudHSM, also those that compute with several metrics."""
-        return self._alarms(lambda namespace, _: namespace == NAMESPACE)
+        """Return the alarms on metrics of CloudHSM, including those that compute with several metrics."""
+        return self._read_alarms(lambda namespace, _: namespace == NAMESPACE)
 
-    def _alarms(self, wanted: Callable[[str, str], bool]) -> tuple[MetricAlarm, ...]:
-        """An alarm once for each of its metrics that is wanted, by namespace and name."""
+    def _read_alarms(self, is_wanted: Callable[[str, str], bool]) -> tuple[MetricAlarm, ...]:
+        """Return each alarm once for every metric that it uses and that `is_wanted` accepts by namespace and name."""
         with translated("cloudwatch:DescribeAlarms"):
             kinds = ["MetricAlarm", "CompositeAlarm"]
-            found = list(pages(self.aws.client("cloudwatch").describe_alarms, AlarmTypes=kinds))
-        plain, composite = ([raw for page in found for raw in page.get(f"{kind}s", ())] for kind in kinds)
-        recipient = cache(self._recipient)
+            alarm_pages = list(pages(self.aws.client("cloudwatch").describe_alarms, AlarmTypes=kinds))
+        plain, composite = ([raw for page in alarm_pages for raw in page.get(f"{kind}s", ())] for kind in kinds)
+        read_recipient = cache(self._read_recipient)
         return tuple(
-            replace(alarm, recipients=tuple(_recipients(raw, composite, recipient)))
+            replace(alarm, recipients=tuple(_recipients(raw, composite, read_recipient)))
             for raw in plain
-            for namespace, alarm in _metrics(raw)
-            if wanted(namespace, alarm.metric)
+            for namespace, alarm in _alarms_by_metric(raw)
+            if is_wanted(namespace, alarm.metric)
         )
 
-    def _recipient(self, arn: str) -> Recipient:
+    def _read_recipient(self, arn: str) -> Recipient:
+        """Find out whether a notification to this ARN would reach anybody."""
         _, _, service, region, account, *_ = *arn.split(":"), "", "", "", ""
         if service in _SILENT_SERVICES:
             return Recipient(arn=arn, problem="sends no notification")
@@ -120,6 +130,7 @@ class AwsAccountRecords(Service):
             return Recipient(arn=arn, unread=str(error))
 
     def _topic_problem(self, arn: str, region: str) -> str:
+        """Return why an SNS topic of this account notifies nobody; empty if it works."""
         if region != self.account.region:
             return "is in another region"
         sns = self.aws.client("sns")
@@ -131,60 +142,70 @@ class AwsAccountRecords(Service):
         if attributes.get("KmsMasterKeyId", "").endswith("alias/aws/sns"):
             return "is encrypted with alias/aws/sns, which CloudWatch and EventBridge cannot use"
         with translated("sns:ListSubscriptionsByTopic"):
-            found = rows(sns.list_subscriptions_by_topic, "Subscriptions", TopicArn=arn)
+            subscriptions = rows(sns.list_subscriptions_by_topic, "Subscriptions", TopicArn=arn)
         return (
-            "" if any(row["SubscriptionArn"].startswith("arn:") for row in found) else "has no confirmed subscription"
+            ""
+            if any(row["SubscriptionArn"].startswith("arn:") for row in subscriptions)
+            else "has no confirmed subscription"
         )
 
     def watches(self) -> tuple[EventWatch, ...]:
-        """The enabled EventBridge rules and the metric filters that match deletions in CloudHSM."""
-        place = self.account.caller().account, self.account.region
-        return (*self._event_rules(*place), *self._metric_filters(*place))
+        """Return the enabled EventBridge rules and the metric filters that match deletions in CloudHSM."""
+        account_and_region = self.account.caller().account, self.account.region
+        return (*self._event_rules(*account_and_region), *self._metric_filters(*account_and_region))
 
     def _metric_filters(self, account: str, region: str) -> Iterator[EventWatch]:
         with translated("logs:DescribeMetricFilters"):
-            found = list(pages(self._logs.describe_metric_filters, "nextToken"))
-        for row in (row for page in found for row in page["metricFilters"]):
+            filter_pages = list(pages(self._logs.describe_metric_filters, "nextToken"))
+        for row in (row for page in filter_pages for row in page["metricFilters"]):
             if operations := matched_by_filter(row.get("filterPattern", ""), account, region):
                 yield EventWatch(
                     name=row["filterName"],
                     operations=operations,
-                    recipients=tuple(to for each in row["metricTransformations"] for to in self._told_of(each)),
+                    recipients=tuple(
+                        recipient
+                        for transformation in row["metricTransformations"]
+                        for recipient in self._filter_recipients(transformation)
+                    ),
                     log_group=row["logGroupName"],
                 )
 
-    def _told_of(self, made: _Row) -> Iterator[Recipient]:
-        """The recipients of the alarms that one match of a metric filter triggers."""
-        value = float(made["metricValue"]) if re.fullmatch(r"\d+(\.\d+)?", made["metricValue"]) else 0
-        for alarm in self._alarms(lambda *metric: metric == (made["metricNamespace"], made["metricName"])):
-            if set(alarm.dimensions) == set(made.get("dimensions", ())) and alarm.datapoints == 1:
+    def _filter_recipients(self, transformation: _Row) -> Iterator[Recipient]:
+        """Yield the recipients of the alarms that a single match of a metric filter triggers.
+
+        Args:
+            transformation: The filter's metric transformation, which names the metric and the value of a match.
+        """
+        value = (
+            float(transformation["metricValue"]) if re.fullmatch(r"\d+(\.\d+)?", transformation["metricValue"]) else 0
+        )
+        for alarm in self._read_alarms(
+            lambda *metric: metric == (transformation["metricNamespace"], transformation["metricName"])
+        ):
+            if set(alarm.dimensions) == set(transformation.get("dimensions", ())) and alarm.datapoints == 1:
                 if not alarm.statistic:
                     doubt = f"review the expression of alarm {alarm.name}"
-                    yield from (replace(to, unread=doubt) for to in alarm.recipients)
+                    yield from (replace(recipient, unread=doubt) for recipient in alarm.recipients)
                 elif fires(alarm, [value]) and (alarm.statistic == "SampleCount" or not fires(alarm, [0])):
                     yield from alarm.recipients
 
     def _event_rules(self, account: str, region: str) -> Iterator[EventWatch]:
         events = self.aws.client("events")
         with translated("events:ListRules"):
-            found = [row for row in rows(events.list_rules, "Rules") if row.get("State") != "DISABLED"]
-        for row in found:
+            enabled_rules = [row for row in rows(events.list_rules, "Rules") if row.get("State") != "DISABLED"]
+        for row in enabled_rules:
             if operations := matched_by_rule(json.loads(row.get("EventPattern") or "{}"), account, region):
                 with translated("events:ListTargetsByRule"):
                     targets = rows(events.list_targets_by_rule, "Targets", Rule=row["Name"])
-                recipients = tuple(self._recipient(each["Arn"]) for each in targets)
+                recipients = tuple(self._read_recipient(target["Arn"]) for target in targets)
                 yield EventWatch(name=row["Name"], operations=operations, recipients=recipients)
 
     def audit_log(self, cluster_id: str) -> AuditLogGroup:
-        """The audit log of a cluster.
-
-        Raises:
-            Conflict: there is none.
-        """
-        name = f"{_PREFIX}{cluster_id}"
+        """Return the log group of a cluster's audit logs. Raises Conflict if there is none."""
+        name = f"{_LOG_GROUP_PREFIX}{cluster_id}"
         with translated("logs:DescribeLogGroups"):
-            listed = pages(self._logs.describe_log_groups, "nextToken", logGroupNamePrefix=name)
-            groups = [row for page in listed for row in page["logGroups"]]
+            group_pages = pages(self._logs.describe_log_groups, "nextToken", logGroupNamePrefix=name)
+            groups = [row for page in group_pages for row in page["logGroups"]]
         if not groups or groups[0]["logGroupName"] != name:
             raise Conflict(
                 f"no log group {name}",
@@ -192,8 +213,8 @@ class AwsAccountRecords(Service):
                 SERVICE_ROLE,
             )
         with translated("logs:DescribeLogStreams"):
-            found = pages(self._logs.describe_log_streams, "nextToken", logGroupName=name)
-            streams = frozenset(row["logStreamName"] for page in found for row in page["logStreams"])
+            stream_pages = pages(self._logs.describe_log_streams, "nextToken", logGroupName=name)
+            streams = frozenset(row["logStreamName"] for page in stream_pages for row in page["logStreams"])
         return AuditLogGroup(hsm_ids=streams, kept_days=groups[0].get("retentionInDays"))
 
     @cached_property
@@ -201,13 +222,13 @@ class AwsAccountRecords(Service):
         return self.aws.client("logs")
 
 
-def _metrics(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
-    """The alarm for each metric that it uses, with the metric's namespace and without recipients."""
+def _alarms_by_metric(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
+    """Yield a namespace and an alarm without recipients for each metric that a row of DescribeAlarms uses."""
     used = [(raw, raw.get("Statistic", ""), raw)] if "MetricName" in raw else []
     for query in raw.get("Metrics", ()):
         if stat := query.get("MetricStat"):
-            plain = len(raw["Metrics"]) == 1 and stat["Stat"].isalpha()
-            used.append((stat["Metric"], stat["Stat"] if plain else "", stat))
+            is_plain = len(raw["Metrics"]) == 1 and stat["Stat"].isalpha()
+            used.append((stat["Metric"], stat["Stat"] if is_plain else "", stat))
         elif NAMESPACE in query.get("Expression", ""):
             names = dict.fromkeys(re.findall(r"\bHsm(?!Id)\w+", query["Expression"]))
             used += [({"Namespace": NAMESPACE, "MetricName": name}, "", query) for name in names]
@@ -215,7 +236,7 @@ def _metrics(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
         alarm = MetricAlarm(
             name=raw["AlarmName"],
             metric=metric["MetricName"],
-            dimensions={each["Name"]: each["Value"] for each in metric.get("Dimensions", ())},
+            dimensions={dimension["Name"]: dimension["Value"] for dimension in metric.get("Dimensions", ())},
             recipients=(),
             statistic=statistic,
             operator=raw.get("ComparisonOperator", ""),
@@ -227,14 +248,20 @@ def _metrics(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
         yield metric.get("Namespace", ""), alarm
 
 
-def _recipients(raw: _Row, composite: Sequence[_Row], read: Callable[[str], Recipient]) -> Iterator[Recipient]:
-    """The alarm's enabled actions, and those of the composite alarms that use it."""
+def _recipients(
+    raw: _Row, composite: Sequence[_Row], read_recipient: Callable[[str], Recipient]
+) -> Iterator[Recipient]:
+    """Yield the recipients of the alarm's enabled actions, and those of the composite alarms that use it.
+
+    Args:
+        composite: All composite alarms, as DescribeAlarms returns them.
+    """
     if raw.get("ActionsEnabled", True):
-        yield from map(read, raw.get("AlarmActions", ()))
-    named = re.compile(rf"""ALARM\s*\(\s*["']?(arn:[^()]*:alarm:)?{re.escape(raw["AlarmName"])}["']?\s*\)""")
-    for parent in (each for each in composite if named.search(each["AlarmRule"])):
-        found = _recipients(parent, [each for each in composite if each is not parent], read)
+        yield from map(read_recipient, raw.get("AlarmActions", ()))
+    reference = re.compile(rf"""ALARM\s*\(\s*["']?(arn:[^()]*:alarm:)?{re.escape(raw["AlarmName"])}["']?\s*\)""")
+    for parent in (alarm for alarm in composite if reference.search(alarm["AlarmRule"])):
+        recipients = _recipients(parent, [alarm for alarm in composite if alarm is not parent], read_recipient)
         if re.search(r"\b(AND|NOT)\b", parent["AlarmRule"]):
             doubt = f"review the conditions of composite alarm {parent['AlarmName']}"
-            found = (replace(to, unread=doubt) for to in found)
-        yield from found
+            recipients = (replace(recipient, unread=doubt) for recipient in recipients)
+        yield from recipients

@@ -1,4 +1,4 @@
-"""Reads snapshots from files; hsmctl writes them as its JSON answer."""
+"""Reads a posture snapshot from a file, for `posture diff`. The file is the JSON answer of `posture snapshot`."""
 
 from __future__ import annotations
 
@@ -16,11 +16,7 @@ SCHEMA = "posture.snapshot@1"
 
 
 def read_snapshot(path: Path) -> PostureSnapshot:
-    """The snapshot in a file.
-
-    Raises:
-        UsageError: the file cannot be read, or is no snapshot.
-    """
+    """Return the snapshot in a file. Raises UsageError if the file cannot be read, or is not a snapshot."""
     try:
         document = json_document(read_text(path, LARGEST_DOCUMENT))
         if document["schema"] != f"hsmctl/{SCHEMA}":
@@ -29,7 +25,7 @@ def read_snapshot(path: Path) -> PostureSnapshot:
                 f"it holds {document['schema']}",
                 Command("posture snapshot", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}),
             )
-        return _parsed(document["data"])
+        return _parse_snapshot(document["data"])
     except OSError as error:
         raise UsageError(
             str(path),
@@ -43,20 +39,21 @@ def read_snapshot(path: Path) -> PostureSnapshot:
         ) from error
 
 
-def _parsed(data: dict[str, Any]) -> PostureSnapshot:
-    for number, each in enumerate(data["objects"], 1):
-        named = isinstance(each["values"], dict) and (
-            each["kind"],
-            each["name"],
-            each["scope"],
-            *each["values"].values(),
+def _parse_snapshot(data: dict[str, Any]) -> PostureSnapshot:
+    """Convert the member `data` of the JSON. Raises ValueError, KeyError or TypeError if it has another form."""
+    for number, item in enumerate(data["objects"], 1):
+        texts = isinstance(item["values"], dict) and (
+            item["kind"],
+            item["name"],
+            item["scope"],
+            *item["values"].values(),
         )
-        if not named or not all(isinstance(value, str) for value in named):
+        if not texts or not all(isinstance(value, str) for value in texts):
             raise ValueError(f"object {number} has a value that is not text")
     return PostureSnapshot(
         account=data["account"],
         region=data["region"],
         at=datetime.fromisoformat(data["at"]),
-        objects=tuple(SnapshotObject(**each) for each in data["objects"]),
-        unread=tuple(UnreadKind(**each) for each in data["unread"]),
+        objects=tuple(SnapshotObject(**item) for item in data["objects"]),
+        unread=tuple(UnreadKind(**unread) for unread in data["unread"]),
     )

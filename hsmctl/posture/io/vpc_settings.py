@@ -1,4 +1,7 @@
-"""Reads settings of a region's VPCs, each with one request for all clusters."""
+"""Reads the subnets, flow logs and VPC endpoints of a region for the network rules of the posture check.
+
+Each is read once for the whole region, and serves all clusters.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +16,10 @@ from hsmctl.posture.rules.account import SubnetSettings
 
 
 class AwsVpcSettings(Service):
-    """Settings of a region's VPCs that do not decide whether a packet arrives."""
+    """Reads the VPC settings that an audit needs besides routes, ACLs and security groups."""
 
     def subnets(self) -> Mapping[str, SubnetSettings]:
-        """The subnets by their ids."""
+        """Return the settings of each subnet by its id."""
         with translated("ec2:DescribeSubnets"):
             rows = [row for page in pages(self._ec2.describe_subnets) for row in page["Subnets"]]
         return {
@@ -30,14 +33,14 @@ class AwsVpcSettings(Service):
         }
 
     def flow_logs(self) -> frozenset[str]:
-        """The VPCs, subnets and interfaces with a flow log of accepted connections that is delivered."""
+        """Return the ids of the VPCs, subnets and interfaces whose flow log delivers accepted connections."""
         with translated("ec2:DescribeFlowLogs"):
             rows = [row for page in pages(self._ec2.describe_flow_logs) for row in page["FlowLogs"]]
         delivered = (row for row in rows if row.get("DeliverLogsStatus") != "FAILED")
         return frozenset(row["ResourceId"] for row in delivered if row.get("TrafficType") != "REJECT")
 
     def api_endpoints(self) -> frozenset[str]:
-        """The VPCs with an endpoint for CloudHSM's API that clients find under the usual name."""
+        """Return the ids of the VPCs that have an available endpoint for CloudHSM's API, with private DNS."""
         with translated("ec2:DescribeVpcEndpoints"):
             rows = [row for page in pages(self._ec2.describe_vpc_endpoints) for row in page["VpcEndpoints"]]
         ready = (

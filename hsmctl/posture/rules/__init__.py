@@ -1,1 +1,1 @@
-"""Pure decisions about the security posture."""
+"""The rules of the posture check, and the code that judges facts by them. Nothing here reads from AWS or a host."""

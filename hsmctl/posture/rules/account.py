@@ -1,4 +1,4 @@
-"""The settings of an AWS account's subnets."""
+"""The settings of a subnet that the network rules of the posture check need. `io/vpc_settings.py` reads them."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SubnetSettings:
-    """What matters about a subnet besides its routes."""
+    """The settings of one subnet, from EC2's DescribeSubnets."""
 
     free_addresses: int
     gives_public_addresses: bool
     owner: str = ""
+    """The id of the account that owns the subnet. In a shared VPC, that is another account."""

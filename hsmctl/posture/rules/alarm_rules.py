@@ -1,4 +1,10 @@
-"""Checks of the rules about alarms. One counts only if it can fire and reaches somebody."""
+"""The posture rules about CloudWatch alarms and notifications of deletions (LG-06, LG-07 and LG-08).
+
+Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster or account,
+and yields findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. An alarm counts only if it can
+fire and its notification reaches somebody. A watch is an EventBridge rule or a metric filter that matches deletions in
+CloudHSM.
+"""
 
 from __future__ import annotations
 
@@ -29,122 +35,139 @@ _BEST_FIRST = (PostureOutcome.KEPT, PostureOutcome.NOT_APPLICABLE, PostureOutcom
 
 @dataclass(frozen=True, slots=True)
 class _Metric:
-    """A metric of CloudHSM, with a value at which an alarm must be quiet and one at which it must fire."""
+    """A metric of CloudHSM that an alarm should monitor."""
 
     name: str
     good: int
+    """A value at which the alarm must not fire."""
     bad: int
+    """A value at which the alarm must fire."""
     threshold: int
-    """That of a new alarm."""
+    """The threshold of the alarm that the fix creates."""
     replicated: bool = False
-    """Whether all HSMs have the same value."""
+    """Whether all HSMs have the same value, so that an alarm on one HSM is enough."""
 
 
 def health_alarm(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
-    """LG-06."""
-    yield _watched(_Metric("HsmUnhealthy", 0, 1, 1), alarms, facts)
+    """Check that an alarm reports any unhealthy HSM (LG-06)."""
+    yield _judge_metric(_Metric("HsmUnhealthy", 0, 1, 1), alarms, facts)
 
 
 def capacity_alarms(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
-    """LG-07: the alarms must fire before a limit is reached."""
-    most = limits(facts.cluster.hsm_type)
+    """Check that alarms fire before the limit of keys, sessions or users is reached (LG-07)."""
+    hsm_limits = limits(facts.cluster.hsm_type)
     metrics = (
-        _Metric("HsmKeysTokenOccupied", 0, most.keys - 1, most.keys * 4 // 5, replicated=True),
+        _Metric("HsmKeysTokenOccupied", 0, hsm_limits.keys - 1, hsm_limits.keys * 4 // 5, replicated=True),
         _Metric("HsmSessionCount", 0, SESSIONS - 1, SESSIONS * 4 // 5),
-        _Metric("HsmUsersAvailable", most.users, 0, most.users // 10, replicated=True),
+        _Metric("HsmUsersAvailable", hsm_limits.users, 0, hsm_limits.users // 10, replicated=True),
     )
-    return (replace(_watched(each, alarms, facts), about=each.name) for each in metrics)
+    return (replace(_judge_metric(metric, alarms, facts), about=metric.name) for metric in metrics)
 
 
-def _watched(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Observation:
-    """An alarm for the whole cluster, or one for every HSM."""
+def _judge_metric(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Observation:
+    """Return whether alarms monitor the metric, either for the whole cluster or for each HSM, as a finding."""
     cluster = facts.cluster
-    judged = [
-        (each.dimensions.get("HsmId", ""), _of_alarm(each, metric, cluster))
-        for each in alarms
-        if each.metric == metric.name and each.dimensions.get("ClusterId", cluster.cluster_id) == cluster.cluster_id
+    alarm_findings = [
+        (alarm.dimensions.get("HsmId", ""), _judge_alarm(alarm, metric, cluster))
+        for alarm in alarms
+        if alarm.metric == metric.name and alarm.dimensions.get("ClusterId", cluster.cluster_id) == cluster.cluster_id
     ]
     by_hsm = [
         _best(
-            (seen for watched, seen in judged if watched in ("", hsm)),
-            broken(f"no alarm watches the metric {metric.name}{f' of {hsm}' if judged and hsm else ''}"),
+            (finding for watched_hsm, finding in alarm_findings if watched_hsm in ("", hsm)),
+            broken(f"no alarm watches the metric {metric.name}{f' of {hsm}' if alarm_findings and hsm else ''}"),
         )
         for hsm in [hsm.hsm_id for hsm in cluster.active_hsms] or [""]
     ]
-    found = (min if metric.replicated else max)(by_hsm, key=_rank)
-    if found.outcome is PostureOutcome.KEPT:
-        names = dict.fromkeys(each.about for each in by_hsm if each.outcome is PostureOutcome.KEPT)
+    deciding = (min if metric.replicated else max)(by_hsm, key=_rank)
+    if deciding.outcome is PostureOutcome.KEPT:
+        names = dict.fromkeys(finding.about for finding in by_hsm if finding.outcome is PostureOutcome.KEPT)
         return kept(f"{some(list(names))} reports {metric.name}")
-    if found.outcome is PostureOutcome.BROKEN:
-        return replace(found, fix=_new_alarm(metric, alarms, facts))
-    return found
+    if deciding.outcome is PostureOutcome.BROKEN:
+        return replace(deciding, fix=_create_alarm_commands(metric, alarms, facts))
+    return deciding
 
 
-def _of_alarm(alarm: MetricAlarm, metric: _Metric, cluster: Cluster) -> Observation:
+def _judge_alarm(alarm: MetricAlarm, metric: _Metric, cluster: Cluster) -> Observation:
+    """Return whether one alarm fires when it should, only then, and notifies somebody, as a finding."""
     name = f"alarm {alarm.name}"
-    names = set(alarm.dimensions)
-    told = replace(_told(name, alarm.recipients), about=alarm.name)
+    dimension_names = set(alarm.dimensions)
+    notification = replace(_judge_recipients(name, alarm.recipients), about=alarm.name)
     if not alarm.statistic or alarm.operator not in _COMPARISONS:
         review = unknown(f"{name} uses an expression or a percentile: review whether it can fire", alarm.name)
-        return told if told.outcome is PostureOutcome.BROKEN else review
-    if names not in ({"ClusterId"}, {"ClusterId", "HsmId"}) and alarm.dimensions != {"Region": cluster.region}:
-        given = ", ".join(f"{key}={value}" for key, value in alarm.dimensions.items()) or "no dimension"
-        return broken(f"{name} can never fire: CloudHSM publishes no {metric.name} with {given}", alarm.name)
+        return notification if notification.outcome is PostureOutcome.BROKEN else review
+    if dimension_names not in ({"ClusterId"}, {"ClusterId", "HsmId"}) and alarm.dimensions != {
+        "Region": cluster.region
+    }:
+        dimensions_text = ", ".join(f"{key}={value}" for key, value in alarm.dimensions.items()) or "no dimension"
+        return broken(f"{name} can never fire: CloudHSM publishes no {metric.name} with {dimensions_text}", alarm.name)
     if alarm.unit not in ("", "None", "Count"):
         return broken(f"{name} can never fire: {metric.name} has no data in {alarm.unit}", alarm.name)
-    hsms = 1 if "HsmId" in names else len(cluster.active_hsms) or 1
-    bad = [metric.bad, *[metric.bad if metric.replicated else metric.good] * (hsms - 1)]
+    hsm_count = 1 if "HsmId" in dimension_names else len(cluster.active_hsms) or 1
+    bad_values = [metric.bad, *[metric.bad if metric.replicated else metric.good] * (hsm_count - 1)]
     minutes = max(1, alarm.period // 60)
-    if not fires(alarm, bad * minutes):
+    if not fires(alarm, bad_values * minutes):
         return broken(f"{name} does not fire when {metric.name} of an HSM is {metric.bad:,}", alarm.name)
-    if fires(alarm, [metric.good] * hsms * minutes):
+    if fires(alarm, [metric.good] * hsm_count * minutes):
         return broken(f"{name} also fires when {metric.name} is {metric.good:,}", alarm.name)
-    return told
+    return notification
 
 
 def fires(alarm: MetricAlarm, values: Sequence[float]) -> bool:
-    """Whether these values of one period breach the alarm's threshold."""
+    """Return whether these data points of one period breach the alarm's threshold."""
     total = sum(values)
     count = len(values)
-    known = {"Maximum": max(values), "Minimum": min(values), "Sum": total, "Average": total / count}
-    value = {**known, "SampleCount": count}.get(alarm.statistic)
+    statistics = {"Maximum": max(values), "Minimum": min(values), "Sum": total, "Average": total / count}
+    value = {**statistics, "SampleCount": count}.get(alarm.statistic)
     compare = _COMPARISONS.get(alarm.operator)
     return value is not None and compare is not None and compare(value, alarm.threshold)
 
 
-def _told(name: str, recipients: Sequence[Recipient]) -> Observation:
-    def judged(to: Recipient) -> Observation:
-        if to.problem:
-            return broken(f"{name} notifies nobody: {to.arn} {to.problem}")
-        if to.owner:
-            return not_applicable(f"{name} notifies {to.arn}, whose subscribers are visible only to account {to.owner}")
-        if to.unread:
-            return unknown(f"{name} notifies {to.arn}: {to.unread}", fix=Command("iam policy", "auditor", cluster=None))
-        return kept(f"{name} notifies {to.arn}")
+def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> Observation:
+    """Return the best finding about the recipients of an alarm or watch; `name` begins its sentence."""
 
-    return _best(map(judged, recipients), broken(f"{name} notifies nobody"))
+    def judge_recipient(recipient: Recipient) -> Observation:
+        if recipient.problem:
+            return broken(f"{name} notifies nobody: {recipient.arn} {recipient.problem}")
+        if recipient.owner:
+            return not_applicable(
+                f"{name} notifies {recipient.arn}, whose subscribers are visible only to account {recipient.owner}"
+            )
+        if recipient.unread:
+            return unknown(
+                f"{name} notifies {recipient.arn}: {recipient.unread}",
+                fix=Command("iam policy", "auditor", cluster=None),
+            )
+        return kept(f"{name} notifies {recipient.arn}")
+
+    return _best(map(judge_recipient, recipients), broken(f"{name} notifies nobody"))
 
 
-def _rank(seen: Observation) -> int:
-    return _BEST_FIRST.index(seen.outcome)
+def _rank(finding: Observation) -> int:
+    return _BEST_FIRST.index(finding.outcome)
 
 
-def _best(found: Iterable[Observation], otherwise: Observation) -> Observation:
-    return min(found, key=_rank, default=otherwise)
+def _best(findings: Iterable[Observation], otherwise: Observation) -> Observation:
+    return min(findings, key=_rank, default=otherwise)
 
 
-def _new_alarm(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> str:
-    """The commands for an alarm that notifies the topic of another alarm, or a new one."""
+def _create_alarm_commands(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> str:
+    """Return the commands that create an alarm. It notifies a working topic of another alarm, or else a new topic."""
     cluster = facts.cluster
-    working = (to.arn for each in alarms for to in each.recipients if to == Recipient(arn=to.arn) and ":sns:" in to.arn)
-    topic = next(working, "")
-    first = list[str]()
+    working_topics = (
+        recipient.arn
+        for alarm in alarms
+        for recipient in alarm.recipients
+        if recipient == Recipient(arn=recipient.arn) and ":sns:" in recipient.arn
+    )
+    topic = next(working_topics, "")
+    topic_commands = list[str]()
     if not topic:
-        topic, first = _new_topic("cloudhsm-alarms", cluster.region, facts.account)
+        topic, topic_commands = _new_topic("cloudhsm-alarms", cluster.region, facts.account)
     statistic, side = ("Maximum", "Greater") if metric.bad > metric.good else ("Minimum", "Less")
     return aws(
         cluster.region,
-        *first,
+        *topic_commands,
         f"cloudwatch put-metric-alarm --alarm-name {cluster.cluster_id}-{metric.name} --namespace AWS/CloudHSM "
         f"--metric-name {metric.name} --dimensions Name=ClusterId,Value={cluster.cluster_id} --statistic {statistic} "
         f"--period 300 --evaluation-periods 1 --threshold {metric.threshold} "
@@ -153,40 +176,47 @@ def _new_alarm(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFac
 
 
 def _new_topic(name: str, region: str, account: str) -> tuple[str, list[str]]:
+    """Return the ARN of a new SNS topic, and the commands that create it and subscribe an email address."""
     topic = arn("sns", region, account, name)
     subscribe = f"sns subscribe --topic-arn {topic} --protocol email --notification-endpoint EMAIL"
     return topic, [f"sns create-topic --name {name}", subscribe]
 
 
 def deletions_watched(watches: Sequence[EventWatch], facts: AccountFacts) -> Iterator[Observation]:
-    """LG-08: both EventBridge and metric filters get their events from a trail."""
+    """Check that deleting a cluster, HSM or backup sends a notification (LG-08).
+
+    Both EventBridge rules and metric filters get their events from a trail, so a trail must be recording too.
+    """
     if isinstance(facts.trails, Failed) and watches:
         yield unknown(str(facts.trails.error), fix=facts.trails.error.hint)
         return
     trails = facts.trails.value if isinstance(facts.trails, Ok) else ()
-    judged = [(each.operations, _of_watch(each, trails, facts)) for each in watches]
-    by_result: dict[Observation, list[str]] = {}
-    for name in sorted(DELETIONS):
-        none = broken("no EventBridge rule or metric filter of this account matches")
-        by_result.setdefault(_best((seen for names, seen in judged if name in names), none), []).append(name)
-    for seen, names in by_result.items():
-        fix = seen.fix or (_new_rule(facts) if seen.outcome is PostureOutcome.BROKEN else "")
-        yield replace(seen, says=f"{', '.join(names)}: {seen.says}", fix=fix)
+    watch_findings = [(watch.operations, _judge_watch(watch, trails, facts)) for watch in watches]
+    operations_by_finding: dict[Observation, list[str]] = {}
+    for operation in sorted(DELETIONS):
+        unwatched = broken("no EventBridge rule or metric filter of this account matches")
+        operations_by_finding.setdefault(
+            _best((finding for operations, finding in watch_findings if operation in operations), unwatched), []
+        ).append(operation)
+    for finding, operations in operations_by_finding.items():
+        fix = finding.fix or (_create_event_rule_commands(facts) if finding.outcome is PostureOutcome.BROKEN else "")
+        yield replace(finding, says=f"{', '.join(operations)}: {finding.says}", fix=fix)
 
 
-def _of_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -> Observation:
+def _judge_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -> Observation:
+    """Return whether one watch gets events from a trail and notifies somebody, as a finding."""
     name = f"{'metric filter' if watch.log_group else 'rule'} {watch.name}"
     if watch.log_group:
         group = arn("logs", facts.region, facts.account, f"log-group:{watch.log_group}")
-        trails = [each for each in trails if each.log_group.removesuffix(":*") == group]
+        trails = [trail for trail in trails if trail.log_group.removesuffix(":*") == group]
         if not trails:
             return broken(f"{name} is on log group {watch.log_group}, to which no trail delivers")
         if not watch.recipients:
             return broken(f"{name} has no alarm that fires on a single deletion and sends a notification")
-    told = _told(name, watch.recipients)
-    if told.outcome is PostureOutcome.BROKEN or any(map(records, trails)):
-        return told
-    if unread := next((each for each in trails if each.unread), None):
+    notification = _judge_recipients(name, watch.recipients)
+    if notification.outcome is PostureOutcome.BROKEN or any(map(records, trails)):
+        return notification
+    if unread := next((trail for trail in trails if trail.unread), None):
         says = f"{name} needs trail {unread.name} of account {unread.owner}, whose status could not be read"
         if unread.owner == facts.account:
             return unknown(says)
@@ -197,14 +227,15 @@ def _of_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -
     )
 
 
-def _new_rule(facts: AccountFacts) -> str:
+def _create_event_rule_commands(facts: AccountFacts) -> str:
+    """Return the commands that create an EventBridge rule for deletions, and an SNS topic that it notifies."""
     name = "cloudhsm-deletions"
-    topic, first = _new_topic(name, facts.region, facts.account)
+    topic, topic_commands = _new_topic(name, facts.region, facts.account)
     policy = policy_word({"Principal": {"Service": "events.amazonaws.com"}, "Action": "sns:Publish", "Resource": topic})
     pattern = json_word({"source": ["aws.cloudhsm"], "detail": {"eventName": sorted(DELETIONS)}})
     return aws(
         facts.region,
-        *first,
+        *topic_commands,
         f"sns set-topic-attributes --topic-arn {topic} --attribute-name Policy --attribute-value {policy}",
         f"events put-rule --name {name} --event-pattern {pattern} --state ENABLED",
         f"events put-targets --rule {name} --targets Id={name},Arn={topic}",

@@ -1,4 +1,4 @@
-"""Commands of the AWS CLI for fixes."""
+"""Builds the AWS CLI commands that posture rules suggest as fixes. hsmctl prints them, and never runs them."""
 
 from __future__ import annotations
 
@@ -9,12 +9,16 @@ from hsmctl.base.text_format import shell_word
 
 
 def aws(region: str, *commands: str) -> str:
-    """The commands for a region as one line, which stops at the first that fails."""
+    """Return AWS CLI commands as one shell line that stops at the first failure.
+
+    Args:
+        commands: Each command without the leading `aws` and without the region.
+    """
     return joined(" && ", (AwsCommand(command, region=region) for command in commands))
 
 
 def arn(service: str, region: str, account: str, resource: str) -> str:
-    """The ARN of a resource; that of a bucket names neither region nor account."""
+    """Return the ARN of a resource in the region's partition. The ARN of an S3 bucket has no region or account."""
     if region.startswith("cn-"):
         partition = "aws-cn"
     elif region.startswith("us-gov-"):
@@ -25,10 +29,12 @@ def arn(service: str, region: str, account: str, resource: str) -> str:
 
 
 def json_word(value: object) -> str:
-    """JSON as one word of a command."""
+    """Return the value as JSON, quoted as one argument for a shell."""
     return shell_word(json.dumps(value, separators=(",", ":"), default=str))
 
 
 def policy_word(*statements: dict[str, object]) -> str:
-    """A resource policy that allows these statements, as one word of a command."""
-    return json_word({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", **each} for each in statements]})
+    """Return a resource policy that allows these statements, quoted as one argument for a shell."""
+    return json_word(
+        {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", **statement} for statement in statements]}
+    )

@@ -1,6 +1,8 @@
-"""Checks of the rules about a cluster: availability, client hosts, certificates and compliance.
+"""The posture rules about a cluster's availability (AV), and about its certificates and compliance (CR).
 
-What `status`, `sync check` and `client check` have judged is taken over, not judged again.
+Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
+findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. What `status`, `sync check` and `client
+check` have already judged is converted to findings, and not judged again.
 """
 
 from __future__ import annotations
@@ -44,8 +46,8 @@ _OUTCOMES = {
     StatusSeverity.OK: PostureOutcome.KEPT,
 }
 FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical since 2026-01-04"}
-"""By HSM type, where it is not the current one."""
-_FIPS = "FIPS 140-3 certificate #4703"
+"""The FIPS certificate of each HSM type whose certificate is no longer current."""
+_CURRENT_FIPS_CERTIFICATE = "FIPS 140-3 certificate #4703"
 
 
 def _outcome(finding: Problem) -> PostureOutcome:
@@ -81,46 +83,57 @@ def from_status(
 
 
 def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check AV-03 by what a client host reports and what `status` knows. US-05 reports a locked user."""
-    reported = (
+    """Check that the HSMs have the same keys, users and policies (AV-03).
+
+    The findings come from what a client host has just reported, and from the problems that `status` knows. Locked users
+    are left to US-05.
+    """
+    reported_findings = (
         Observation(
-            outcome=PostureOutcome.UNKNOWN if each.severity is EvidenceSeverity.UNSEEN else PostureOutcome.BROKEN,
-            says=each.sentence,
-            about=each.name,
-            fix=str(each.fix),
-            grade=None if each.severity is EvidenceSeverity.UNSEEN else each.grade,
-            mild=each.severity in (EvidenceSeverity.ATTRIBUTES, EvidenceSeverity.NOTE),
+            outcome=PostureOutcome.UNKNOWN if finding.severity is EvidenceSeverity.UNSEEN else PostureOutcome.BROKEN,
+            says=finding.sentence,
+            about=finding.name,
+            fix=str(finding.fix),
+            grade=None if finding.severity is EvidenceSeverity.UNSEEN else finding.grade,
+            mild=finding.severity in (EvidenceSeverity.ATTRIBUTES, EvidenceSeverity.NOTE),
         )
-        for each in report.findings
-        if each.cause not in (Trouble.LOCKED, COPYING)
-        and not (each.kind is EvidenceKind.COUNT and each.severity is EvidenceSeverity.NOTE)
+        for finding in report.findings
+        if finding.cause not in (Trouble.LOCKED, COPYING)
+        and not (finding.kind is EvidenceKind.COUNT and finding.severity is EvidenceSeverity.NOTE)
     )
     counts = from_status(StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS reports no key or user counts"))
     if isinstance(facts.status, Failed):
-        known = iter((unknown(str(facts.status.error)),))
+        status_findings = iter((unknown(str(facts.status.error)),))
     else:
         status = facts.status.value
-        seen = subjects_seen(report) | {subject_of(finding) for finding in report.findings if is_kept(finding)}
-        absent = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
-        others = (
-            each
-            for each in status.findings
+        checked_subjects = subjects_seen(report) | {
+            subject_of(finding) for finding in report.findings if is_kept(finding)
+        }
+        has_missing_user = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
+        other_problems = (
+            problem
+            for problem in status.findings
             if not (
-                each.sync_finding
-                and each.sync_finding.cause != GONE
-                and (subject_of(each.sync_finding) in seen or (absent and each.about == USER_METRIC))
+                problem.sync_finding
+                and problem.sync_finding.cause != GONE
+                and (
+                    subject_of(problem.sync_finding) in checked_subjects
+                    or (has_missing_user and problem.about == USER_METRIC)
+                )
             )
-            and not (each.sync_finding and each.sync_finding.kind is EvidenceKind.COUNT and report.evidence.counts)
+            and not (
+                problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT and report.evidence.counts
+            )
         )
-        known = counts(replace(status, findings=tuple(others)), facts)
-    found = (*reported, *known)
-    if any(each.outcome is PostureOutcome.BROKEN for each in found) or not facts.cluster.active_hsms:
-        return iter(found)
-    return iter((*found, *_observe_key_comparison(report, facts)))
+        status_findings = counts(replace(status, findings=tuple(other_problems)), facts)
+    findings = (*reported_findings, *status_findings)
+    if any(finding.outcome is PostureOutcome.BROKEN for finding in findings) or not facts.cluster.active_hsms:
+        return iter(findings)
+    return iter((*findings, *_key_comparison_findings(report, facts)))
 
 
-def _observe_key_comparison(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """Report whether a listing or a recent sync check compared the keys; equal counts do not suffice."""
+def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+    """Yield whether the keys were compared, now or by a recent sync check. Equal counts are not enough."""
     evidence = report.evidence
     if scope := evidence.key_scope:
         says = f"{report.headline}. {report.not_checked}".rstrip(". ")
@@ -135,19 +148,21 @@ def _observe_key_comparison(report: CoverageReport, facts: ClusterFacts) -> Iter
 
 def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool:
     """Return whether a recent sync check listed keys, or had none to list."""
-    known = facts.status.value.facts if isinstance(facts.status, Ok) else None
-    if known is None or known.last_check is None:
+    status_facts = facts.status.value.facts if isinstance(facts.status, Ok) else None
+    if status_facts is None or status_facts.last_check is None:
         return False
-    recent_checks = [look for look in known.observations if look.verdict and known.at - look.at <= RECENT]
+    recent_checks = [
+        check for check in status_facts.observations if check.verdict and status_facts.at - check.at <= RECENT
+    ]
     listed_keys = any(check.has_checked_keys or UNATTRIBUTED_KEYS in check.scope.subjects for check in recent_checks)
     return listed_keys or set(report.evidence.counts.get(KEY_METRIC, {}).values()) == {0}
 
 
 def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check the use of each limit (AV-04); one that was not measured is unknown."""
-    found = tuple(from_status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs"))(status, facts))
-    yield from found
-    measured = {each.about for each in found}
+    """Check that the cluster is not close to a limit (AV-04). A limit whose use was not measured is unknown."""
+    findings = tuple(from_status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs"))(status, facts))
+    yield from findings
+    measured = {finding.about for finding in findings}
     if facts.cluster.state.in_service and "HSMs" in measured and not facts.is_parked:
         missing = (name for name in ("keys", "sessions", "users") if name not in measured)
         yield from (unknown(f"CloudWatch has no recent count of {name}", name) for name in missing)
@@ -164,14 +179,17 @@ def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     elif cluster.hsm_type != "hsm2m.medium":
         yield unknown(f"hsmctl knows no FIPS certificate of {cluster.hsm_type}")
     else:
-        yield kept(f"mode FIPS; {cluster.hsm_type}: {_FIPS}")
+        yield kept(f"mode FIPS; {cluster.hsm_type}: {_CURRENT_FIPS_CERTIFICATE}")
 
 
 def certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check the certificates (CR-01), also for a weak signature, which clients accept and `status` ignores."""
+    """Check that no certificate expires soon, and that the cluster's has no weak signature (CR-01).
+
+    `status` ignores a weak signature, because clients accept it.
+    """
     quiet = not_applicable("the cluster has no certificates yet")
     if facts.certificates is not None:
-        renewals = (replace(finding, remedy=Remedy(fix=finding.next_step)) for finding in facts.certificates)
+        renewals = (replace(problem, remedy=Remedy(fix=problem.next_step)) for problem in facts.certificates)
         status = replace(status, findings=tuple(renewals))
     yield from from_status(StatusTopic.CERTIFICATE, quiet=quiet)(status, facts)
     if isinstance(facts.weak_hash, Failed):
@@ -184,20 +202,20 @@ def certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observa
 
 
 def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check the customer CA against the cluster's certificate (CR-04)."""
-    found = facts.customer_ca
+    """Check that the configured customer CA issued the cluster's certificate (CR-04)."""
+    ca_lookup = facts.customer_ca
     if not cluster.certificates.cluster:
         yield not_applicable("the cluster has no certificate yet")
-    elif isinstance(found, Ok):
-        yield kept(f"it issued the cluster's certificate: {found.value}")
-    elif isinstance(found.error, OtherCa):
-        yield broken(str(found.error), fix=found.error.hint)
+    elif isinstance(ca_lookup, Ok):
+        yield kept(f"it issued the cluster's certificate: {ca_lookup.value}")
+    elif isinstance(ca_lookup.error, OtherCa):
+        yield broken(str(ca_lookup.error), fix=ca_lookup.error.hint)
     else:
-        yield unknown(str(found.error), fix=customer_ca_hint(found.error))
+        yield unknown(str(ca_lookup.error), fix=customer_ca_hint(ca_lookup.error))
 
 
 def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check that the HSMs span enough AZs (AV-02), also for a single HSM, whose AZ `status` does not judge."""
+    """Check that the HSMs span at least two AZs (AV-02). `status` does not judge the AZ of a single HSM; this does."""
     cluster = facts.cluster
     used_zones = cluster.active_zones
     if len(used_zones) == 1 and facts.size.zones < REDUNDANT:
@@ -206,21 +224,21 @@ def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
     quiet = not_applicable("the cluster is not in use")
     if len(cluster.active_hsms) == 1 and cluster.state.in_service:
         quiet = broken(f"the only active HSM is in {used_zones[0]}")
-    for observation in from_status(StatusTopic.ZONES, quiet=quiet)(status, facts):
-        if observation.outcome is PostureOutcome.BROKEN and len(used_zones) == 1:
-            yield replace(observation, fix=_more_hsms(cluster, 1))
+    for finding in from_status(StatusTopic.ZONES, quiet=quiet)(status, facts):
+        if finding.outcome is PostureOutcome.BROKEN and len(used_zones) == 1:
+            yield replace(finding, fix=_add_hsms_fix(cluster, 1))
         else:
-            yield observation
+            yield finding
 
 
-def _more_hsms(cluster: Cluster, left: int) -> str:
-    """Return the commands after which so many HSMs remain if any zone fails; they remove none."""
+def _add_hsms_fix(cluster: Cluster, min_remaining: int) -> str:
+    """Return the commands that add HSMs until `min_remaining` of them would survive the failure of any AZ."""
     counts = Counter(dict.fromkeys(cluster.subnets, 0))
     counts.update(hsm.zone for hsm in cluster.active_hsms)
     if len(counts) < 2:
         return "restore a backup to a cluster with subnets in several AZs: hsmctl help recovery"
     commands = []
-    while counts.total() - max(counts.values()) < left:
+    while counts.total() - max(counts.values()) < min_remaining:
         zone = min(counts, key=counts.__getitem__)
         counts[zone] += 1
         commands.append(Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone}))
@@ -228,37 +246,38 @@ def _more_hsms(cluster: Cluster, left: int) -> str:
 
 
 def zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check that enough HSMs outlast the loss of an AZ (AV-08), unless the cluster is meant to be too small."""
+    """Check that two HSMs survive the loss of any AZ (AV-08), unless the cluster is meant to be smaller."""
     size = facts.size
     is_meant_small = size.zones < REDUNDANT or (size.min_hsms is not None and size.hsms <= REDUNDANT)
     for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
-        left = len(cluster.active_hsms) - lost
-        says = f"if {zone} fails, {left} of {len(cluster.active_hsms)} active HSMs remain"
-        if left > 1:
+        remaining = len(cluster.active_hsms) - lost
+        says = f"if {zone} fails, {remaining} of {len(cluster.active_hsms)} active HSMs remain"
+        if remaining > 1:
             yield kept(says)
         elif is_meant_small and size.is_met_by(cluster):
             yield not_applicable(f"the cluster has its intended size; {says}")
         else:
-            yield broken(says, zone, _more_hsms(cluster, 2))
+            yield broken(says, zone, _add_hsms_fix(cluster, 2))
 
 
 def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts) -> Iterator[Observation]:
-    """Check the set-up of each client host (AV-09)."""
+    """Check that each client host passes `client check` (AV-09)."""
     if not hosts:
         yield not_applicable("the context has no client host")
     for host, outcome in hosts.items():
         if isinstance(outcome, Failed):
             yield unknown(str(outcome.error), host, outcome.error.hint)
-        elif {each.what for each in outcome.value} & {"cluster", "addresses"} == {"cluster"}:
+        elif {check.what for check in outcome.value} & {"cluster", "addresses"} == {"cluster"}:
             yield not_applicable(f"{host} is a client of another cluster")
         else:
-            found = (_of_client(each) for each in outcome.value if each.level is not FindingLevel.OK)
-            yield from or_kept(found, f"{host} passes all {len(outcome.value)} checks")
+            findings = (_client_finding(check) for check in outcome.value if check.level is not FindingLevel.OK)
+            yield from or_kept(findings, f"{host} passes all {len(outcome.value)} checks")
 
 
-def _of_client(found: ClientFinding) -> Observation:
-    says = f"{found.host}, {found.component}, {found.what}: {found.says}"
-    return replace(broken(says, found.host, found.fix), mild=found.level is FindingLevel.WARN)
+def _client_finding(check: ClientFinding) -> Observation:
+    """Convert a failed result of `client check` to a finding of the rule."""
+    says = f"{check.host}, {check.component}, {check.what}: {check.says}"
+    return replace(broken(says, check.host, check.fix), mild=check.level is FindingLevel.WARN)
 
 
 def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
@@ -273,15 +292,15 @@ def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
 
 
 def tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
-    """Check that the cluster has the expected tags (AV-11)."""
+    """Check that the cluster has a tag for its owner and one for its environment (AV-11)."""
     names = {name.lower() for name, value in cluster.tags.items() if value}
     missing = (
         broken(
-            f"no tag {wanted[0]}",
-            wanted[0],
-            Command("cluster tag", Blank(f"{wanted[0]}=NAME"), cluster=cluster.cluster_id),
+            f"no tag {synonyms[0]}",
+            synonyms[0],
+            Command("cluster tag", Blank(f"{synonyms[0]}=NAME"), cluster=cluster.cluster_id),
         )
-        for wanted in (("owner", "team"), ("environment", "env", "stage"))
-        if names.isdisjoint(wanted)
+        for synonyms in (("owner", "team"), ("environment", "env", "stage"))
+        if names.isdisjoint(synonyms)
     )
     return or_kept(missing, f"tags: {', '.join(cluster.tags)}")

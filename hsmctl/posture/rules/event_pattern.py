@@ -1,6 +1,8 @@
-"""Which deletions in CloudHSM a pattern of EventBridge or of a metric filter matches.
+"""Works out which deletions in CloudHSM an EventBridge pattern or a CloudWatch metric filter matches.
 
-It must match whoever deletes: a condition on the caller, or one that is not understood, matches nothing.
+The posture rule LG-08 needs this to know whether a deletion sends a notification. Each pattern is tried on a sample
+CloudTrail record of each deletion. A pattern must match whoever deletes, so the samples name no caller: a condition on
+the caller matches nothing, and neither does a condition that is not understood.
 """
 
 from __future__ import annotations
@@ -12,86 +14,109 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 DELETIONS = frozenset({"DeleteBackup", "DeleteCluster", "DeleteHsm"})
-_FORMS = {"prefix": "{}*", "suffix": "*{}", "wildcard": "{}"}
-_ERRORS = ("errorCode", "errorMessage")
+_GLOB_BY_OPERATOR = {"prefix": "{}*", "suffix": "*{}", "wildcard": "{}"}
+"""The glob pattern for each of EventBridge's operators on strings."""
+_ERROR_FIELDS = ("errorCode", "errorMessage")
+"""The only fields that are known to be absent from the record of a successful call."""
 _COMPARISON = re.compile(r'\$\.([\w.\[\]]+)\s*(?:(!?=)\s*(?:"([^"]*)"|([^\s()&|]+))|(NOT EXISTS))')
+"""One comparison of a JSON metric filter, such as `$.eventName = DeleteHsm`."""
 _REDUCTIONS = (("[(]([01])[)]", r"\1"), ("1&&1", "1"), ("[01]&&[01]", "0"))
+"""Replacements that evaluate parentheses and `&&` in an expression of 0 and 1."""
 _OR = re.compile(r"(?<!&)[01](?:\|\|[01])+(?![&|])")
 
 
 def matched_by_rule(pattern: Mapping[str, Any], account: str, region: str) -> frozenset[str]:
-    """The deletions that an event pattern matches."""
+    """Return the names of the deletions that an EventBridge event pattern matches."""
     envelope = {"source": "aws.cloudhsm", "detail-type": "AWS API Call via CloudTrail"}
-    events = ({**envelope, "account": account, "region": region, "detail": each} for each in _records(account, region))
+    events = (
+        {**envelope, "account": account, "region": region, "detail": record}
+        for record in _sample_records(account, region)
+    )
     return frozenset(
         name for name, event in zip(DELETIONS, events, strict=True) if pattern and _matches(pattern, event)
     )
 
 
 def matched_by_filter(pattern: str, account: str, region: str) -> frozenset[str]:
-    """The deletions that a metric filter matches; an empty one counts every event, and so reports nothing."""
+    """Return the names of the deletions that a metric filter matches.
+
+    An empty pattern counts every event, so it singles out no deletion.
+    """
     pattern = pattern.strip()
     matches = _matches_json if pattern.startswith("{") else _matches_terms
-    return frozenset(each["eventName"] for each in _records(account, region) if pattern and matches(pattern, each))
+    return frozenset(
+        record["eventName"] for record in _sample_records(account, region) if pattern and matches(pattern, record)
+    )
 
 
-def _records(account: str, region: str) -> list[Mapping[str, Any]]:
-    """CloudTrail's records of deletions that succeeded."""
+def _sample_records(account: str, region: str) -> list[Mapping[str, Any]]:
+    """Return a CloudTrail record of each successful deletion, in the order of `DELETIONS`."""
     kind = {"eventType": "AwsApiCall", "eventCategory": "Management", "readOnly": False, "managementEvent": True}
-    place = {"eventSource": "cloudhsm.amazonaws.com", "awsRegion": region, "recipientAccountId": account}
-    return [{**kind, **place, "eventName": name} for name in DELETIONS]
+    origin = {"eventSource": "cloudhsm.amazonaws.com", "awsRegion": region, "recipientAccountId": account}
+    return [{**kind, **origin, "eventName": name} for name in DELETIONS]
 
 
 def _matches(pattern: Mapping[str, Any] | Sequence[Any], value: object, field: str = "") -> bool:
+    """Return whether a value matches part of an event pattern: an object of fields, or a list of alternatives."""
     if not isinstance(pattern, Mapping):
-        return any(_is(each, value, field) for each in pattern)
+        return any(_matches_alternative(alternative, value, field) for alternative in pattern)
     return isinstance(value, Mapping) and all(
-        any(_matches(each, value) for each in part) if name == "$or" else _matches(part, value.get(name), name)
+        any(_matches(alternative, value) for alternative in part)
+        if name == "$or"
+        else _matches(part, value.get(name), name)
         for name, part in pattern.items()
     )
 
 
-def _is(wanted: object, value: object, field: str) -> bool:
+def _matches_alternative(wanted: object, value: object, field: str) -> bool:
+    """Return whether the value of a field matches one alternative, which is a literal or an operator."""
     match wanted:
         case {"exists": exists}:
             if value is None:
-                return field in _ERRORS and not exists
+                return field in _ERROR_FIELDS and not exists
             return bool(exists)
         case {"anything-but": other}:
             return value is not None and not _matches(other if isinstance(other, list) else [other], value)
         case {"equals-ignore-case": str(text)}:
             return str(value).lower() == text.lower()
         case dict():
-            forms = (_FORMS[form].format(text) for form, text in wanted.items() if form in _FORMS)
-            return isinstance(value, str) and any(fnmatchcase(value, each) for each in forms)
+            globs = (_GLOB_BY_OPERATOR[form].format(text) for form, text in wanted.items() if form in _GLOB_BY_OPERATOR)
+            return isinstance(value, str) and any(fnmatchcase(value, glob) for glob in globs)
         case _:
             return value is not None and wanted == value
 
 
 def _matches_json(pattern: str, record: Mapping[str, Any]) -> bool:
-    """Replace each comparison by 0 or 1, then reduce the expression: parentheses first, && before ||."""
+    """Return whether a JSON metric filter matches the record.
 
-    def compared(found: re.Match[str]) -> str:
-        field, sign, quoted, bare, absent = found.groups()
+    Each comparison is replaced by 0 or 1. The expression is then reduced: parentheses first, and && before ||.
+    """
+
+    def evaluate_comparison(comparison: re.Match[str]) -> str:
+        field, sign, quoted, bare, absent = comparison.groups()
         if absent or field not in record:
-            return str(int(bool(absent) and field in _ERRORS))
+            return str(int(bool(absent) and field in _ERROR_FIELDS))
         return str(int(fnmatchcase(str(record[field]), quoted or bare or "") == (sign == "=")))
 
-    text = "".join(_COMPARISON.sub(compared, pattern[1:-1]).split())
+    text = "".join(_COMPARISON.sub(evaluate_comparison, pattern[1:-1]).split())
     before = ""
     while text != before:
         before = text
         for old, new in _REDUCTIONS:
             text = re.sub(old, new, text)
-        text = _OR.sub(lambda found: str(int("1" in found[0])), text)
+        text = _OR.sub(lambda alternatives: str(int("1" in alternatives[0])), text)
     return text == "1"
 
 
 def _matches_terms(pattern: str, record: Mapping[str, Any]) -> bool:
-    """All plain terms and none with `-`; those with `?` count only if there are no others."""
+    """Return whether a metric filter of plain terms matches the record.
+
+    The record must have all plain terms and no term with `-`. Terms with `?` count only if there are no others, and
+    then one of them is enough.
+    """
     text = json.dumps(record)
     terms = [(sign, term.strip('"') in text) for sign, term in re.findall(r'([?-]?)("[^"]*"|\S+)', pattern)]
-    needed = [found == (sign != "-") for sign, found in terms if sign != "?"]
+    needed = [is_present == (sign != "-") for sign, is_present in terms if sign != "?"]
     if needed:
         return all(needed)
-    return any(found for _, found in terms)
+    return any(is_present for _, is_present in terms)

@@ -1,4 +1,9 @@
-"""What was read about a cluster and its AWS account, before it is judged."""
+"""The facts that the posture check has read about a cluster and its AWS account, before any rule judges them.
+
+A fact is a field of `ClusterFacts` or `AccountFacts`, and rules name the facts that they need by these field names.
+`posture.py` reads only the needed ones. Most facts are an `Outcome`: `Ok` with the value, or `Failed` with the error
+that prevented reading it.
+"""
 
 from __future__ import annotations
 
@@ -31,120 +36,130 @@ class BackupCopies:
 
     copies: tuple[Backup, ...]
     unread: Mapping[str, str]
-    """Why a region could not be read, by its name."""
+    """The error of each region that could not be read, by the region's name."""
     regions: tuple[str, ...] = ()
-    """Those that were read."""
+    """The other regions that were read."""
     denied: tuple[str, ...] = ()
-    """Those that a service control policy denies."""
+    """The regions that a service control policy denies."""
     failed: tuple[Backup, ...] = ()
-    """The copies that failed a restore drill, or whose source did."""
+    """The copies that failed a restore test, or whose source backup did."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupSharing:
-    """With which accounts backups are shared."""
+    """The accounts with which the backups of a cluster are shared."""
 
     accounts: Mapping[str, tuple[str, ...]]
-    """Accounts by backup."""
+    """The accounts that a backup's resource policy names, by the id of each ready backup."""
     marked: tuple[Backup, ...] = ()
-    """The backups that never expire or were deleted early; the others come and go every day."""
+    """The backups that never expire or were deleted early. A snapshot lists only these, because the others change
+    daily."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnregisteredHost:
-    """Describes an instance that can reach the HSMs and is no client of the context."""
+    """An EC2 instance that can reach the HSMs, and is not among the clients in hsmctl's configuration."""
 
     title: str
-    """Its name and id."""
+    """The instance's name and id."""
     admitted_as: str
     """The address range or interface that the HSMs' security group allows."""
     registration: str
-    """The command that makes it a client."""
+    """The command that registers the instance as a client."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkAccess:
-    """Who can reach the HSMs, and the network configuration that says so."""
+    """The result of analysing who can reach a cluster's HSMs over the network."""
 
     exposure: Exposure
+    """The sources that can reach the HSMs and are not registered clients."""
     snapshot: Snapshot
+    """The subnets, route tables, ACLs and security groups that were analysed."""
     clients: tuple[Cidr, ...] = ()
     """The addresses of the registered clients."""
     hosts: tuple[UnregisteredHost, ...] = ()
 
 
 KEY_COVERAGE = "key_coverage"
-"""Among the needed facts: `policies` should also say which HSMs have each key."""
-_NOT_ASKED = Failed(HsmctlError("the rule was not selected"))
+"""A name that a rule can need besides the facts. The fact `policies` then also says which HSMs have each key."""
+_NOT_READ = Failed(HsmctlError("the rule was not selected"))
+"""The value of a fact that was not read, because no selected rule needs it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFacts:
-    """What was read about one cluster."""
+    """The facts about one cluster."""
 
     cluster: Cluster
     account: str
     at: datetime
     status: Outcome[ClusterStatus]
+    """What `hsmctl status` reports about the cluster. It is read for every check."""
     client_hosts: tuple[str, ...] = ()
-    """The names of its client hosts that hsmctl can log in to."""
+    """The names of the cluster's client hosts that hsmctl can log in to."""
     admins_with_key: frozenset[str] = frozenset()
-    """The admins whose MFA key the context names."""
+    """The admins whose MFA key is named in the configuration."""
     certificates: Sequence[Problem] | None = None
-    """The findings about certificates after the other facts were read; None for those of `status`."""
-    policies: Outcome[CoverageReport] = _NOT_ASKED
-    """Users, quorum values and trust anchors; also the keys, if AV-03 is checked."""
-    network: Outcome[NetworkAccess] = _NOT_ASKED
-    copies: Outcome[BackupCopies] = _NOT_ASKED
-    sharing: Outcome[BackupSharing] = _NOT_ASKED
-    customer_ca: Outcome[str] = _NOT_ASKED
-    weak_hash: Outcome[str] = _NOT_ASKED
-    """The hash with which the cluster's certificate is signed, if it is weak."""
-    audit_log: Outcome[AuditLogGroup] = _NOT_ASKED
-    alarms: Outcome[Sequence[MetricAlarm]] = _NOT_ASKED
-    keys: Outcome[LintResult] = _NOT_ASKED
-    backups: Outcome[Sequence[Backup]] = _NOT_ASKED
-    """Those of the whole region, like the next three."""
-    subnets: Outcome[Mapping[str, SubnetSettings]] = _NOT_ASKED
-    flow_logs: Outcome[frozenset[str]] = _NOT_ASKED
-    """The VPCs, subnets and interfaces with a flow log."""
-    api_endpoints: Outcome[frozenset[str]] = _NOT_ASKED
-    """The VPCs with an endpoint for CloudHSM's API."""
-    clients: Outcome[Mapping[str, Outcome[tuple[ClientFinding, ...]]]] = _NOT_ASKED
+    """The status of the certificates, judged again after the other facts were read; None to use that of `status`."""
+    policies: Outcome[CoverageReport] = _NOT_READ
+    """The users, quorum values and trust anchors that a client host reports; with `KEY_COVERAGE`, also the keys."""
+    network: Outcome[NetworkAccess] = _NOT_READ
+    copies: Outcome[BackupCopies] = _NOT_READ
+    sharing: Outcome[BackupSharing] = _NOT_READ
+    customer_ca: Outcome[str] = _NOT_READ
+    """The place of the customer CA certificate that issued the cluster's certificate."""
+    weak_hash: Outcome[str] = _NOT_READ
+    """The hash with which the cluster's certificate is signed if that hash is weak, else an empty string."""
+    audit_log: Outcome[AuditLogGroup] = _NOT_READ
+    alarms: Outcome[Sequence[MetricAlarm]] = _NOT_READ
+    keys: Outcome[LintResult] = _NOT_READ
+    """The result of `key lint` for the keys of all crypto users."""
+    backups: Outcome[Sequence[Backup]] = _NOT_READ
+    """The backups of the whole region. The next three facts also cover the whole region."""
+    subnets: Outcome[Mapping[str, SubnetSettings]] = _NOT_READ
+    flow_logs: Outcome[frozenset[str]] = _NOT_READ
+    """The ids of the VPCs, subnets and interfaces that have a flow log."""
+    api_endpoints: Outcome[frozenset[str]] = _NOT_READ
+    """The ids of the VPCs that have an endpoint for CloudHSM's API."""
+    clients: Outcome[Mapping[str, Outcome[tuple[ClientFinding, ...]]]] = _NOT_READ
     """The result of `client check`, by host."""
-    audit_entries: Outcome[Mapping[str, HsmLog]] = _NOT_ASKED
-    """The entries of the last day, by HSM."""
+    audit_entries: Outcome[Mapping[str, HsmLog]] = _NOT_READ
+    """The audit log of the last 24 hours, by HSM id."""
 
     @property
     def size(self) -> IntendedSize:
-        """Return the size by which `status` has judged the cluster."""
+        """Return how many HSMs and AZs the cluster is meant to have."""
         if isinstance(self.status, Ok) and self.status.value.facts:
             return self.status.value.facts.size
         return IntendedSize()
 
     @property
     def is_parked(self) -> bool:
-        """Return whether `status` has found the cluster parked."""
+        """Return whether the cluster is parked, which means that all its HSMs were removed on purpose."""
         return isinstance(self.status, Ok) and bool(self.status.value.facts and self.status.value.facts.parking)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccountFacts:
-    """What was read about the AWS account."""
+    """The facts about the AWS account, in one region."""
 
     account: str
     region: str
     at: datetime
     clusters: Sequence[Cluster] = ()
-    """Those that are checked."""
+    """The clusters that are checked."""
     hosts: Mapping[str, str] = field(default_factory=dict)
     """The names of client hosts by the ids of their instances."""
-    root: Outcome[RootUser] = _NOT_ASKED
-    users: Outcome[Sequence[IamUser]] = _NOT_ASKED
-    principals: Outcome[Sequence[Principal]] = _NOT_ASKED
-    host_roles: Outcome[Mapping[str, str]] = _NOT_ASKED
-    """The role of each client host by the id of its instance, "" if it has none."""
-    trails: Outcome[Sequence[Trail]] = _NOT_ASKED
-    alarms: Outcome[Sequence[MetricAlarm]] = _NOT_ASKED
-    stores: Outcome[Sequence[KeyStore]] = _NOT_ASKED
-    watches: Outcome[Sequence[EventWatch]] = _NOT_ASKED
+    root: Outcome[RootUser] = _NOT_READ
+    users: Outcome[Sequence[IamUser]] = _NOT_READ
+    """The IAM users of the credential report, with their passwords, MFA and access keys."""
+    principals: Outcome[Sequence[Principal]] = _NOT_READ
+    """The IAM users, groups and roles, with their policies."""
+    host_roles: Outcome[Mapping[str, str]] = _NOT_READ
+    """The ARN of each client host's instance profile by the id of its instance; empty if it has no profile."""
+    trails: Outcome[Sequence[Trail]] = _NOT_READ
+    alarms: Outcome[Sequence[MetricAlarm]] = _NOT_READ
+    stores: Outcome[Sequence[KeyStore]] = _NOT_READ
+    watches: Outcome[Sequence[EventWatch]] = _NOT_READ
+    """The EventBridge rules and metric filters that match deletions in CloudHSM."""

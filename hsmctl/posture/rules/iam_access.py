@@ -1,8 +1,11 @@
-"""What IAM answers to a request with stolen credentials: without MFA, and from a foreign network.
+"""Works out whether IAM would allow a request with stolen credentials: without MFA, and from an outside network.
 
-It follows the IAM user guide (policy evaluation logic) for identity policies and permissions boundaries. Service
-control policies and session policies can only take away more; they are not visible here. IAM's simulator is not used
-because it takes a request for each principal and evaluates no trust policy.
+The posture rules about the account (IA) and the snapshots use this. A `context` holds the values of a request's
+condition keys, by the key in lower case.
+
+The evaluation follows the IAM user guide (policy evaluation logic) for identity policies and permissions boundaries.
+Service control policies and session policies are not visible here; they can only take permissions away. IAM's simulator
+is not used, because it takes a request for each principal and evaluates no trust policy.
 """
 
 from __future__ import annotations
@@ -19,20 +22,21 @@ from hsmctl.posture.rules.iam_conditions import Chosen, Context, filled, like, m
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 ANY = "any-name"
-"""The name of a resource or caller that no policy names."""
+"""A made-up name for a resource or caller. No policy names it, so only wildcards match it."""
 _EVERY_REQUEST: Context = {
     "aws:securetransport": "true",
     "aws:viaawsservice": "false",
     "aws:principalisawsservice": "false",
     **dict.fromkeys(("aws:calledvia", "aws:calledviafirst", "aws:calledvialast", "aws:principalservicename")),
     **dict.fromkeys(("aws:useragent", "aws:referer", "aws:requesttag/", "aws:tagkeys"), Chosen.FREELY),
-    # A policy that names an organization names its own.
+    # If a policy names an organization, it is taken to be the account's own.
     **dict.fromkeys(("aws:principalorgid", "aws:resourceorgid"), Chosen.FREELY),
 }
+"""The condition keys that are the same in every request. None means that the request lacks the key."""
 
 
 class Answer(IntEnum):
-    """Whether something is possible."""
+    """Whether a request is allowed, in the order from no to yes."""
 
     NO = 0
     UNKNOWN = 1
@@ -40,11 +44,14 @@ class Answer(IntEnum):
 
 
 class Verdict(NamedTuple):
-    """An answer; `min` of verdicts is their "and", `max` their "or"."""
+    """An answer, with the reason if it is unknown. Only NO is false.
+
+    The `min` of several verdicts is their logical "and", and the `max` is their "or".
+    """
 
     answer: Answer
     doubt: str = ""
-    """Why it is unknown."""
+    """Why the answer is unknown."""
 
     def __bool__(self) -> bool:
         return self.answer is not Answer.NO
@@ -56,20 +63,24 @@ YES = Verdict(Answer.YES)
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """What a request is about."""
+    """The resource of a request."""
 
     arn: str
     keys: Context = field(default_factory=dict)
-    """What is known about it, such as its tags."""
+    """The condition keys that are known for the resource, such as its tags."""
 
 
 def tag_keys(kind: str, tags: Mapping[str, str]) -> Context:
-    """The keys for all tags of the `principal` or the `resource`."""
+    """Return the condition keys for these tags, and mark all other tags as absent.
+
+    Args:
+        kind: Whose tags they are: `principal` or `resource`.
+    """
     return {f"aws:{kind}tag/": None} | {f"aws:{kind}tag/{key.lower()}": value for key, value in tags.items()}
 
 
 class Evaluator:
-    """Answers requests in one account and region."""
+    """Evaluates requests in one account and region."""
 
     def __init__(self, facts: AccountFacts) -> None:
         """Take the account, region and time from the facts."""
@@ -85,12 +96,12 @@ class Evaluator:
         }
 
     def arn(self, service: str, name: str) -> str:
-        """The ARN of a resource of this account and region."""
+        """Return the ARN of a resource in this account and region."""
         region = "" if service == "iam" else self._region
         return f"arn:{partition_of(self._region)}:{service}:{region}:{self.account}:{name}"
 
     def may(self, principal: Principal, action: str, resources: Iterable[Resource]) -> Verdict:
-        """Whether stolen credentials of the principal can do the action to one of the resources."""
+        """Return whether stolen credentials of the principal can do the action on at least one of the resources."""
         if not grants(principal, action):
             return NO
         context = {**self.context, **caller_keys(principal)}
@@ -99,15 +110,19 @@ class Evaluator:
         return _evaluate(principal, action, resources, context)
 
     def some(self, principal: Principal, action: str, kind: str) -> Iterator[Resource]:
-        """Resources that stand for all of a kind, such as `backup/`: one without a name, and those that grants name."""
-        names = (_example(pattern).split(":", 5)[-1] for pattern in patterns(principal, action))
+        """Yield resources that stand for all of a kind: a made-up one, and one for each granted pattern.
+
+        Args:
+            kind: The beginning of the resources' names, such as `backup/`; empty for all kinds.
+        """
+        names = (_example_name(pattern).split(":", 5)[-1] for pattern in patterns(principal, action))
         for name in dict.fromkeys((kind + ANY, *names)):
             if name.startswith(kind):
                 yield Resource(self.arn(action.partition(":")[0], name))
 
 
 def caller_keys(principal: Principal) -> Context:
-    """The keys that say who makes a request."""
+    """Return the condition keys that identify the principal as the caller of a request."""
     is_user = principal.kind == "user"
     return {
         "aws:principalarn": principal.arn,
@@ -119,94 +134,108 @@ def caller_keys(principal: Principal) -> Context:
 
 
 def grants(principal: Principal, action: str) -> list[PolicyStatement]:
-    """The statements that allow the action for some resource and request."""
-    return [each for each in covering(principal.about(action.partition(":")[0]), action) if each.allows]
+    """Return the principal's statements that allow the action, whatever their resources and conditions."""
+    return [statement for statement in covering(principal.about(action.partition(":")[0]), action) if statement.allows]
 
 
 def patterns(principal: Principal, action: str) -> list[str]:
-    """The resources that these statements name."""
-    return list(dict.fromkeys(pattern for each in grants(principal, action) for pattern in each.resources))
+    """Return the resource patterns of the principal's statements that allow the action."""
+    return list(dict.fromkeys(pattern for statement in grants(principal, action) for pattern in statement.resources))
 
 
 def covering(statements: Iterable[PolicyStatement], action: str) -> list[PolicyStatement]:
-    """The statements that are about the action; IAM ignores case here."""
+    """Return the statements whose Action or NotAction covers the action. IAM ignores case here."""
     name = action.lower()
     services = (name.partition(":")[0], "*")
     return [
-        each
-        for each in statements
-        if any(like(name, pattern) for service in services for pattern in each.by_service.get(service, ()))
-        != bool(each.not_actions)
+        statement
+        for statement in statements
+        if any(like(name, pattern) for service in services for pattern in statement.by_service.get(service, ()))
+        != bool(statement.not_actions)
     ]
 
 
 def decide(policies: Sequence[Sequence[PolicyStatement]], resource: str, context: Context) -> Verdict:
-    """Whether a stolen request exists that each of the policies allows and none denies."""
-    conditions = [condition for policy in policies for each in policy for condition in each.conditions]
-    found = NO
+    """Return whether any request with stolen credentials is allowed by all of the policies and denied by none.
+
+    Args:
+        policies: For each policy that must allow the request, its statements that cover the action.
+        resource: The ARN of the resource.
+    """
+    conditions = [condition for policy in policies for statement in policy for condition in statement.conditions]
+    best = NO
     for request in stolen_requests(conditions) if conditions else ({},):
         keys = {**context, **request}
-        found = max(found, min(_allowed(policy, resource, keys) for policy in policies))
-        if found == YES:
+        best = max(best, min(_policy_allows(policy, resource, keys) for policy in policies))
+        if best == YES:
             break
-    return found
+    return best
 
 
 def _evaluate(principal: Principal, action: str, resources: Iterable[Resource], context: Context) -> Verdict:
+    """Return the best verdict of the principal's policies and permissions boundary for any of the resources."""
     policies = [covering(principal.about(action.partition(":")[0]), action)]
     if principal.boundary is not None:
         policies.append(covering(principal.boundary, action))
-    statements = [each for policy in policies for each in policy]
-    alike = all(each.resources == ("*",) and not each.not_resources for each in statements)
-    found = NO
+    statements = [statement for policy in policies for statement in policy]
+    covers_all_resources = all(
+        statement.resources == ("*",) and not statement.not_resources for statement in statements
+    )
+    best = NO
     for resource in resources:
-        found = max(found, decide(policies, resource.arn, {**context, **resource.keys}))
-        if found == YES or (alike and not any(map(_about_resource, statements))):
+        best = max(best, decide(policies, resource.arn, {**context, **resource.keys}))
+        if best == YES or (covers_all_resources and not any(map(_depends_on_resource, statements))):
             break
-    return found
+    return best
 
 
-def _about_resource(statement: PolicyStatement) -> bool:
-    return any("resource" in each.key.lower() or not each.key.startswith("aws:") for each in statement.conditions)
+def _depends_on_resource(statement: PolicyStatement) -> bool:
+    """Return whether a condition of the statement may give different results for different resources."""
+    return any(
+        "resource" in condition.key.lower() or not condition.key.startswith("aws:")
+        for condition in statement.conditions
+    )
 
 
-def _allowed(policy: Sequence[PolicyStatement], resource: str, context: Context) -> Verdict:
-    granted = max((_applies(each, resource, context) for each in policy if each.allows), default=NO)
+def _policy_allows(policy: Sequence[PolicyStatement], resource: str, context: Context) -> Verdict:
+    """Return whether one policy allows the request: an Allow statement applies, and no Deny statement does."""
+    granted = max((_applies(statement, resource, context) for statement in policy if statement.allows), default=NO)
     if not granted:
         return NO
-    denied = max((_applies(each, resource, context) for each in policy if not each.allows), default=NO)
+    denied = max((_applies(statement, resource, context) for statement in policy if not statement.allows), default=NO)
     if denied == YES:
         return NO
     return min(granted, denied or YES)
 
 
 def _applies(statement: PolicyStatement, resource: str, context: Context) -> Verdict:
+    """Return whether the statement's resources and conditions match the request."""
     where = f" in the policy {statement.policy}" if statement.policy else " in the trust policy"
     doubt = statement.doubt
     try:
-        named = filled(statement.not_resources or statement.resources, context)
-        if any(like(resource, pattern) for pattern in named) == bool(statement.not_resources):
+        resource_patterns = filled(statement.not_resources or statement.resources, context)
+        if any(like(resource, pattern) for pattern in resource_patterns) == bool(statement.not_resources):
             return NO
     except KeyError as error:
         doubt = f"the variable {error.args[0]}{where} cannot be evaluated"
     for condition in statement.conditions:
-        found = met(condition, context, wanted=statement.allows)
-        if found is None:
+        is_met = met(condition, context, wanted=statement.allows)
+        if is_met is None:
             doubt = f"the condition {condition.operator} on {condition.key}{where} cannot be evaluated"
-        elif not found:
+        elif not is_met:
             return NO
     if doubt:
         return Verdict(Answer.UNKNOWN, doubt)
     return YES
 
 
-def _example(pattern: str) -> str:
-    """A name that the pattern matches."""
+def _example_name(pattern: str) -> str:
+    """Return a name that the resource pattern matches."""
     return re.sub(r"\*|\$\{[^}]*\}", ANY, pattern).replace("?", "x")
 
 
 class Access(IntEnum):
-    """What a principal's own policies say about an action, for a snapshot."""
+    """Whether a principal's own policies allow an action, as a snapshot records it."""
 
     NO = 0
     CONDITIONAL = 1
@@ -215,17 +244,26 @@ class Access(IntEnum):
 
 
 def access(principal: Principal, action: str) -> Access:
-    """Whether the policies allow the action for some resource of its service, in any region."""
+    """Return whether the principal's own policies allow the action on any resource of its service, in any region."""
     service = action.partition(":")[0]
-    named = [each for each in patterns(principal, action) if like(service, [*each.split(":"), "*", "*"][2])]
-    policies = [covering(each, action) for each in (principal.about(service), principal.boundary) if each is not None]
-    if not named or not all(map(_can_allow, policies)):
+    service_patterns = [
+        pattern for pattern in patterns(principal, action) if like(service, [*pattern.split(":"), "*", "*"][2])
+    ]
+    policies = [
+        covering(policy, action) for policy in (principal.about(service), principal.boundary) if policy is not None
+    ]
+    if not service_patterns or not all(map(_can_allow, policies)):
         return Access.NO
-    resources = (Resource(_example(each)) for each in named)
-    found = _evaluate(principal, action, resources, {**_EVERY_REQUEST, **caller_keys(principal)})
-    return Access.YES if found else Access.CONDITIONAL
+    resources = (Resource(_example_name(pattern)) for pattern in service_patterns)
+    verdict = _evaluate(principal, action, resources, {**_EVERY_REQUEST, **caller_keys(principal)})
+    return Access.YES if verdict else Access.CONDITIONAL
 
 
 def _can_allow(policy: Sequence[PolicyStatement]) -> bool:
-    denials = (each for each in policy if not each.allows and not each.conditions and not each.not_resources)
-    return any(each.allows for each in policy) and not any("*" in each.resources for each in denials)
+    """Return whether the policy has an Allow statement, and no unconditional Deny for all resources."""
+    denials = (
+        statement
+        for statement in policy
+        if not statement.allows and not statement.conditions and not statement.not_resources
+    )
+    return any(statement.allows for statement in policy) and not any("*" in denial.resources for denial in denials)

@@ -1,4 +1,9 @@
-"""Whether a request meets a condition of an IAM policy (IAM user guide, condition operators and policy variables)."""
+"""Evaluates the conditions and variables of IAM policies (IAM user guide, condition operators and policy variables).
+
+The posture check uses this to find out what stolen credentials could do. A request is described by a `Context`, which
+holds the values of its condition keys. Where a value or an operator is not known, the result is unknown, and is never
+guessed.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +21,18 @@ from hsmctl.posture.rules.identity import Condition
 
 
 class Chosen(Enum):
-    """The value of a key that the caller chooses, so that a condition on it stops nobody."""
+    """Stands for the value of a condition key that the caller can choose, so that a condition on it stops nobody."""
 
     FREELY = "freely"
 
 
 Context = Mapping[str, str | Chosen | None]
-"""The keys of a request in lower case; None if it lacks the key. `PREFIX/` and `PREFIX:` stand for all further keys
-that begin so. The value of any other key is unknown."""
+"""The values of a request's condition keys, by the key in lower case; None if the request lacks the key. An entry
+`PREFIX/` or `PREFIX:` applies to all other keys that begin with it. The value of any other key is unknown."""
 
 _VARIABLE = re.compile(r"\$\{([^},]+?)(?:\s*,\s*'([^']*)')?\}")
 _RESOURCE_TAG = re.compile(r"^[\w-]+:resourcetag/")
-_ORDERS = {
+_COMPARISONS = {
     "Equals": operator.eq,
     "LessThan": operator.lt,
     "LessThanEquals": operator.le,
@@ -35,24 +40,23 @@ _ORDERS = {
     "GreaterThanEquals": operator.ge,
 }
 _ARN_PARTS = 6
-_FOREIGN = ("45.67.89.10", "2a0f:4567::10")
-"""Stand for the addresses of strangers."""
-_WIDE = {4: 8, 6: 16}
-"""A public range with a prefix this short is not one company's network."""
+_OUTSIDE_ADDRESSES = ("45.67.89.10", "2a0f:4567::10")
+"""An IPv4 and an IPv6 address that stand for an attacker's network."""
+_WIDE_PREFIX_LENGTHS = {4: 8, 6: 16}
+"""By IP version, the prefix length up to which a public range is too large to be one company's network."""
 
 
 def like(text: str, pattern: str) -> bool:
-    """Whether the text matches a pattern with IAM's wildcards, `*` and `?`."""
+    """Return whether the text matches a pattern with IAM's wildcards, `*` and `?`."""
     if "*" not in pattern and "?" not in pattern:
         return text == pattern
     return pattern == "*" or fnmatchcase(text, pattern.replace("[", "[[]"))
 
 
-def _arn_like(arn: str, pattern: str) -> bool:
-    """Whether each of the six parts of an ARN matches that of the pattern.
+def _arn_matches(arn: str, pattern: str) -> bool:
+    """Return whether each of the six parts of an ARN matches that part of the pattern.
 
-    Raises:
-        ValueError: the pattern leaves out parts after a wildcard; AWS does not document what that matches.
+    Raises ValueError if the pattern leaves out parts after a wildcard, because AWS does not document what that matches.
     """
     if pattern == "*":
         return True
@@ -65,38 +69,45 @@ def _arn_like(arn: str, pattern: str) -> bool:
     return len(wanted_parts) == len(parts)
 
 
-def _time(text: str) -> datetime:
+def _parse_time(text: str) -> datetime:
+    """Parse a date of a policy: seconds since 1970, or ISO 8601, which is UTC if it has no time zone."""
     if text.isdigit():
         return datetime.fromtimestamp(int(text), UTC)
-    found = datetime.fromisoformat(text)
-    if found.tzinfo:
-        return found
-    return found.replace(tzinfo=UTC)
+    time = datetime.fromisoformat(text)
+    if time.tzinfo:
+        return time
+    return time.replace(tzinfo=UTC)
 
 
-def _ordered(read: Callable[[str], Any], order: Callable[[Any, Any], bool]) -> Callable[[str, str], bool]:
-    return lambda value, wanted: order(read(value), read(wanted))
+def _make_test(parse: Callable[[str], Any], compare: Callable[[Any, Any], bool]) -> Callable[[str, str], bool]:
+    """Return a test that converts the request's value and the policy's value with `parse`, and compares them."""
+    return lambda value, wanted: compare(parse(value), parse(wanted))
 
 
 _TESTS: Mapping[str, Callable[[str, str], bool]] = {
     "StringEquals": operator.eq,
-    "StringEqualsIgnoreCase": _ordered(str.lower, operator.eq),
+    "StringEqualsIgnoreCase": _make_test(str.lower, operator.eq),
     "StringLike": like,
-    "ArnEquals": _arn_like,
-    "ArnLike": _arn_like,
-    "Bool": _ordered(str.lower, operator.eq),
+    "ArnEquals": _arn_matches,
+    "ArnLike": _arn_matches,
+    "Bool": _make_test(str.lower, operator.eq),
     "IpAddress": lambda value, wanted: ip_address(value) in ip_network(wanted, strict=False),
-    **{f"Numeric{name}": _ordered(float, order) for name, order in _ORDERS.items()},
-    **{f"Date{name}": _ordered(_time, order) for name, order in _ORDERS.items()},
+    **{f"Numeric{name}": _make_test(float, order) for name, order in _COMPARISONS.items()},
+    **{f"Date{name}": _make_test(_parse_time, order) for name, order in _COMPARISONS.items()},
 }
+"""The test for each condition operator, which gets the request's value and one value of the policy."""
 
 
 def met(condition: Condition, context: Context, *, wanted: bool) -> bool | None:
-    """Whether the request meets the condition; None if that is unknown. `wanted` is what suits the caller."""
+    """Return whether the request meets the condition; None if that is unknown.
+
+    Args:
+        wanted: The result if the caller can choose the key's value: True in an Allow statement, False in a Deny.
+    """
     quantifier, _, name = condition.operator.rpartition(":")
     test = _TESTS.get(name.removesuffix("IfExists").replace("Not", ""))
     try:
-        value = _value(condition.key, context)
+        value = _look_up_key(condition.key, context)
         if isinstance(value, Chosen):
             return wanted
         if name == "Null":
@@ -105,53 +116,57 @@ def met(condition: Condition, context: Context, *, wanted: bool) -> bool | None:
             return None
         if value is None:
             return name.endswith("IfExists") or (quantifier == "ForAllValues" if quantifier else "Not" in name)
-        return any(test(value, each) for each in filled(condition.values, context)) != ("Not" in name)
+        return any(test(value, policy_value) for policy_value in filled(condition.values, context)) != ("Not" in name)
     except (KeyError, ValueError, OverflowError):
         return None
 
 
 def filled(patterns: Iterable[str], context: Context) -> Iterator[str]:
-    """The patterns with the values of their variables, without those whose variable the request lacks.
+    """Yield the patterns with their policy variables replaced by the request's values.
 
-    Raises:
-        KeyError: the value of a variable is unknown.
+    A pattern is left out if the request lacks one of its variables, and that variable has no default. Raises KeyError
+    if the value of a variable is unknown.
     """
     for pattern in patterns:
         text = pattern
-        for found in _VARIABLE.finditer(pattern):
-            value = _value(found[1], context)
+        for variable in _VARIABLE.finditer(pattern):
+            value = _look_up_key(variable[1], context)
             if isinstance(value, Chosen):
-                raise KeyError(found[1])
-            if value is None and found[2] is None:
+                raise KeyError(variable[1])
+            if value is None and variable[2] is None:
                 break
-            text = text.replace(found[0], found[2] if value is None else value)
+            text = text.replace(variable[0], variable[2] if value is None else value)
         else:
             yield text
 
 
-def _value(name: str, context: Context) -> str | Chosen | None:
+def _look_up_key(name: str, context: Context) -> str | Chosen | None:
+    """Return the request's value for a condition key. Raises KeyError if the value is unknown."""
     key = _RESOURCE_TAG.sub("aws:resourcetag/", name.lower())
-    for each in (key, key.partition("/")[0] + "/", key.rpartition(":")[0] + ":"):
-        if each in context:
-            return context[each]
+    for entry in (key, key.partition("/")[0] + "/", key.rpartition(":")[0] + ":"):
+        if entry in context:
+            return context[entry]
     raise KeyError(name)
 
 
 def stolen_requests(conditions: Iterable[Condition]) -> Iterator[Context]:
-    """Every kind of request without MFA and from a foreign network that these conditions can tell apart.
+    """Yield each kind of request without MFA and from an outside network that these conditions can tell apart.
 
-    A request with an access key lacks the MFA keys; one through a VPC endpoint lacks the source address.
+    A request with an access key lacks the MFA keys, and a request through a VPC endpoint lacks the source address. If a
+    condition names a very wide public range, an address inside it is tried too.
     """
-    ranges = [value for each in conditions if each.key.lower() == "aws:sourceip" for value in each.values]
-    addresses = list(_FOREIGN if ranges else _FOREIGN[:1])
+    ranges = [
+        value for condition in conditions if condition.key.lower() == "aws:sourceip" for value in condition.values
+    ]
+    addresses = list(_OUTSIDE_ADDRESSES if ranges else _OUTSIDE_ADDRESSES[:1])
     for text in ranges:
         with suppress(ValueError):
             network = ip_network(text, strict=False)
             inside = network[network.num_addresses // 3]
-            if network.prefixlen <= _WIDE[network.version] and inside.is_global:
+            if network.prefixlen <= _WIDE_PREFIX_LENGTHS[network.version] and inside.is_global:
                 addresses.append(str(inside))
     no_vpc = dict.fromkeys(("aws:sourcevpc", "aws:sourcevpce", "aws:vpcsourceip"))
-    origins: list[Context] = [{"aws:sourceip": each, **no_vpc} for each in addresses]
+    origins: list[Context] = [{"aws:sourceip": address, **no_vpc} for address in addresses]
     origins.append({"aws:sourceip": None, "aws:sourcevpc": "vpc-foreign", "aws:sourcevpce": "vpce-foreign"})
     for origin in origins:
         for present in (None, "false"):

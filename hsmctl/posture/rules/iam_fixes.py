@@ -1,6 +1,8 @@
-"""The next step for a user or role that can do too much.
+"""Writes the fixes that the posture rules about the account (IA) suggest for IAM users, roles and client hosts.
 
-A command is printed only where it locks out nobody who could show MFA. Services and federated sessions never can.
+A `way` says how a user or role can do a dangerous action: by its own policies, or by first using the action `way.means`
+to get more permissions. A fix is a command only if it locks out nobody who could use MFA. Services and federated
+sessions never can, so their roles get advice in words.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from hsmctl.posture.rules.iam_trust import trusted
 from hsmctl.posture.rules.identity import Principal, listed
 
 _MFA = "aws:MultiFactorAuthPresent"
-_GRANTING = (
+_ESCALATION_ACTIONS = (
     "iam:AddUserToGroup",
     "iam:Attach*Policy",
     "iam:CreateAccessKey",
@@ -33,48 +35,57 @@ _GRANTING = (
     "iam:UpdateLoginProfile",
     "iam:*PermissionsBoundary",
 )
-"""The actions that give rights or remove a denial; short, because a user's inline policies share 2,048 characters."""
+"""The actions that give permissions or remove a denial. The list uses wildcards, because a user's inline policies share
+2,048 characters."""
 
 
 def user_fix(user: Principal, way: Way, actions: Sequence[str], resources: Sequence[str]) -> str:
-    """The commands that deny the actions without MFA, and also the means to undo that."""
-    steps: list[str] = [_deny(user, f"{actions[0].partition(':')[2]}-needs-mfa", actions, resources)]
-    names = (name for each in user.about("iam") if each.allows for name in each.by_service.get("iam", ()))
-    named = any(like(name, pattern.lower()) for name in names for pattern in _GRANTING)
-    if way.means or named or any(grants(user, pattern.replace("*", "User")) for pattern in _GRANTING):
-        steps.append(_deny(user, "granting-needs-mfa", _GRANTING, ("*",)))
+    """Return the commands that deny a user the actions without MFA, and also any means to remove that denial."""
+    steps: list[str] = [_deny_command(user, f"{actions[0].partition(':')[2]}-needs-mfa", actions, resources)]
+    iam_actions = (
+        name for statement in user.about("iam") if statement.allows for name in statement.by_service.get("iam", ())
+    )
+    has_escalation_action = any(like(name, pattern.lower()) for name in iam_actions for pattern in _ESCALATION_ACTIONS)
+    if (
+        way.means
+        or has_escalation_action
+        or any(grants(user, pattern.replace("*", "User")) for pattern in _ESCALATION_ACTIONS)
+    ):
+        steps.append(_deny_command(user, "granting-needs-mfa", _ESCALATION_ACTIONS, ("*",)))
     return joined(" && ", steps)
 
 
 def role_fix(role: Principal, way: Way, reach: Reach) -> str:
-    """The command that demands MFA in the trust policy if only this account's users assume the role, or else advice."""
-    other = reach.user_of(role)
-    users = [*trusted(role, "Service"), *trusted(role, "Federated"), *sorted(reach.trust.others(role))]
-    if users or other or not role.trust:
-        if users:
-            who = users[0]
-        elif other:
-            who = other.name
+    """Return the command that demands MFA in a role's trust policy, or advice if that could lock somebody out."""
+    dependent = reach.user_of(role)
+    callers_without_mfa = [*trusted(role, "Service"), *trusted(role, "Federated"), *sorted(reach.trust.others(role))]
+    if callers_without_mfa or dependent or not role.trust:
+        if callers_without_mfa:
+            who = callers_without_mfa[0]
+        elif dependent:
+            who = dependent.name
         else:
             who = "its caller"
         return f"{narrowing(role, way)}; requiring MFA could lock out {who}"
     statements = [
-        {**each, "Condition": _with_mfa(each.get("Condition", {}))} if each.get("Effect") == "Allow" else each
-        for each in listed(role.trust_policy["Statement"])
+        {**statement, "Condition": _with_mfa(statement.get("Condition", {}))}
+        if statement.get("Effect") == "Allow"
+        else statement
+        for statement in listed(role.trust_policy["Statement"])
     ]
-    document = _document({**role.trust_policy, "Statement": statements})
+    document = _quote_json({**role.trust_policy, "Statement": statements})
     return AwsCommand(
         f"iam update-assume-role-policy --role-name {shell_word(role.own_name)} --policy-document {document}"
     )
 
 
 def narrowing(principal: Principal, way: Way) -> str:
-    """Advice for a program, whose needs only its owner knows."""
+    """Return advice to narrow the policies of a role or a program's user, whose needs only its owner knows."""
     actions = (way.means,) if way.means else way.actions
-    names = sorted({each.policy for action in actions for each in grants(principal, action)} - {""})
-    if way.through and not names:
+    policy_names = sorted({statement.policy for action in actions for statement in grants(principal, action)} - {""})
+    if way.through and not policy_names:
         return f"remove {principal.name} from the trust policy of {way.through.name} if it does not need that role"
-    where = f"the policy {', '.join(names)}" if names else "the policies"
+    where = f"the policy {', '.join(policy_names)}" if policy_names else "the policies"
     limit = "the resources that it needs"
     if not way.means and actions[0].startswith(("cloudhsm:", "ec2:")):
         limit = "your network (aws:SourceIp), as the option --from of iam policy does"
@@ -82,15 +93,19 @@ def narrowing(principal: Principal, way: Way) -> str:
 
 
 def profile_fix(instance_id: str, profile_arn: str) -> str:
-    """The commands that give an instance a role that can look up HSMs; `profile_arn` is its empty profile, if any."""
+    """Return the commands that give an EC2 instance a role that can look up HSMs.
+
+    Args:
+        profile_arn: The instance's profile, which has no role; empty if the instance has no profile.
+    """
     name = f"cloudhsm-client-{instance_id}"
     trust = {"Effect": "Allow", "Principal": {"Service": "ec2.amazonaws.com"}, "Action": "sts:AssumeRole"}
     reads = {"Effect": "Allow", "Action": "cloudhsm:DescribeClusters", "Resource": "*"}
     profile = shell_word(profile_arn.rpartition("/")[2] or name)
     steps: list[str] = [
-        AwsCommand(f"iam create-role --role-name {name} --assume-role-policy-document {_policy(trust)}"),
+        AwsCommand(f"iam create-role --role-name {name} --assume-role-policy-document {_quote_policy(trust)}"),
         AwsCommand(
-            f"iam put-role-policy --role-name {name} --policy-name find-hsms --policy-document {_policy(reads)}"
+            f"iam put-role-policy --role-name {name} --policy-name find-hsms --policy-document {_quote_policy(reads)}"
         ),
         *(() if profile_arn else (AwsCommand(f"iam create-instance-profile --instance-profile-name {name}"),)),
         AwsCommand(f"iam add-role-to-instance-profile --instance-profile-name {profile} --role-name {name}"),
@@ -102,20 +117,22 @@ def profile_fix(instance_id: str, profile_arn: str) -> str:
 
 
 def _with_mfa(conditions: Mapping[str, Mapping[str, object]]) -> Mapping[str, object]:
+    """Return the element Condition of a statement with a condition that demands MFA."""
     others = {key: value for key, value in conditions.get("Bool", {}).items() if key.lower() != _MFA.lower()}
     return {**conditions, "Bool": {**others, _MFA: "true"}}
 
 
-def _deny(user: Principal, name: str, actions: Sequence[str], resources: Sequence[str]) -> str:
+def _deny_command(user: Principal, name: str, actions: Sequence[str], resources: Sequence[str]) -> str:
+    """Return the command that gives the user an inline policy `name`, which denies the actions without MFA."""
     unless = {"BoolIfExists": {_MFA: "false"}}
-    policy = _policy({"Effect": "Deny", "Action": actions, "Resource": resources, "Condition": unless})
+    policy = _quote_policy({"Effect": "Deny", "Action": actions, "Resource": resources, "Condition": unless})
     put = f"iam put-user-policy --user-name {shell_word(user.own_name)}"
     return AwsCommand(f"{put} --policy-name {name} --policy-document {policy}")
 
 
-def _policy(statement: Mapping[str, object]) -> str:
-    return _document({"Version": "2012-10-17", "Statement": [statement]})
+def _quote_policy(statement: Mapping[str, object]) -> str:
+    return _quote_json({"Version": "2012-10-17", "Statement": [statement]})
 
 
-def _document(document: Mapping[str, object]) -> str:
+def _quote_json(document: Mapping[str, object]) -> str:
     return shlex.quote(json.dumps(document, separators=(",", ":")))

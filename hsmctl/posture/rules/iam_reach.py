@@ -1,4 +1,13 @@
-"""Who can do an action with stolen credentials: by their own policies, by changing them, or as somebody else."""
+"""Finds the IAM users and roles that can do an action with stolen credentials, also by privilege escalation.
+
+A user or role can do an action if its own policies allow it, if it can change policies until they do, or if it can take
+over the permissions of another user, group or role. The posture rules about the account (IA) report each one, with the
+way that it has.
+
+An actor is the user or role whose credentials were stolen, and the means is the IAM or STS action by which it
+escalates. A verdict is YES, NO (which is false) or unknown; the `min` of verdicts is their "and", and the `max` is
+their "or".
+"""
 
 from __future__ import annotations
 
@@ -16,13 +25,13 @@ from hsmctl.posture.rules.iam_trust import ASSUME, EVERYTHING, Trust, as_resourc
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 Resources = Callable[[Evaluator, Principal, str], Iterable[Resource]]
-"""The resources that matter for an action."""
+"""A function that returns the resources that must be protected from a principal's action."""
 
-_HAND_OVER_ROLE = "iam:PassRole"
-_RETRUST = "iam:UpdateAssumeRolePolicy"
-_JOIN = "iam:AddUserToGroup"
-_CREDENTIALS = ("iam:CreateAccessKey", "iam:CreateLoginProfile", "iam:UpdateLoginProfile")
-_NEW_VERSION = ("iam:CreatePolicyVersion",)
+_ROLE_PASSING = "iam:PassRole"
+_UPDATE_TRUST_POLICY = "iam:UpdateAssumeRolePolicy"
+_JOIN_GROUP = "iam:AddUserToGroup"
+_CREDENTIAL_ACTIONS = ("iam:CreateAccessKey", "iam:CreateLoginProfile", "iam:UpdateLoginProfile")
+_NEW_POLICY_VERSION = ("iam:CreatePolicyVersion",)
 _RUNS_CODE = {
     "ec2": ("ec2:RunInstances", "ec2:AssociateIamInstanceProfile"),
     "lambda": ("lambda:CreateFunction", "lambda:UpdateFunctionConfiguration"),
@@ -33,230 +42,285 @@ _RUNS_CODE = {
     "sagemaker": ("sagemaker:CreateNotebookInstance",),
     "states": ("states:CreateStateMachine",),
 }
-"""The actions that make a service act with a role that is passed to it."""
+"""By service, the actions that make the service act with a role that is passed to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Way:
-    """How a principal can do actions."""
+    """How a user or role can do dangerous actions."""
 
     verdict: Verdict
     actions: tuple[str, ...] = ()
+    """Which of the actions it can do."""
     means: str = ""
-    """The action of IAM or STS that it needs first; empty if its policies allow the actions."""
+    """The action of IAM or STS that it needs first; empty if its own policies allow the actions."""
     through: Principal | None = None
-    """The user, group or role whose rights it takes; None if it writes a policy."""
+    """The user, group or role whose permissions it takes over; None if it changes a policy, or needs no means."""
 
 
-class _Targets:
-    """Principals by path and name, so that a policy's resources are found without trying all."""
+class _PrincipalIndex:
+    """An index of principals by path and name, to find those that a resource pattern names without trying all."""
 
     def __init__(self, principals: Iterable[Principal]) -> None:
-        self._by_path = {each.arn.split(":", 5)[-1]: each for each in principals}
+        self._by_path = {principal.arn.split(":", 5)[-1]: principal for principal in principals}
         self._paths = sorted(self._by_path)
 
     def matching(self, pattern: str) -> Iterator[Principal]:
-        """Those that a resource of a policy may name."""
-        start = re.split(r"[*?$]", [*pattern.split(":", 5), *"*****"][5])[0]
-        later = (self._paths[index] for index in range(bisect_left(self._paths, start), len(self._paths)))
-        found = (self._by_path[path] for path in takewhile(lambda path: path.startswith(start), later))
-        return (each for each in found if "${" in pattern or like(each.arn, pattern))
+        """Yield the principals that a resource pattern may name. A policy variable is taken to match anything."""
+        literal_prefix = re.split(r"[*?$]", [*pattern.split(":", 5), *"*****"][5])[0]
+        paths_from_prefix = (
+            self._paths[index] for index in range(bisect_left(self._paths, literal_prefix), len(self._paths))
+        )
+        candidates = (
+            self._by_path[path] for path in takewhile(lambda path: path.startswith(literal_prefix), paths_from_prefix)
+        )
+        return (principal for principal in candidates if "${" in pattern or like(principal.arn, pattern))
 
 
 class Reach:
-    """The users and roles of an account, and what each can get."""
+    """Works out what the users and roles of one account can do, directly or by escalation."""
 
     def __init__(self, principals: Sequence[Principal], facts: AccountFacts) -> None:
-        """Take users, groups and roles."""
+        """Take all users, groups and roles of the account."""
         self._all = principals
-        self.principals = [each for each in principals if each.kind != "group"]
+        self.principals = [principal for principal in principals if principal.kind != "group"]
         self.evaluator = Evaluator(facts)
         self.trust = Trust(self.evaluator, self.principals)
 
     def ways(self, actions: Sequence[str], resources: Resources) -> Mapping[str, Way]:
-        """How each principal that can do one of the actions does it, once somebody has its credentials."""
+        """Return how each user and role can do one of the actions, by its name. Those that cannot are left out.
 
-        def own(principal: Principal) -> Way:
+        Own policies are tried first, then changes to policies. The ways that are known by then spread to everybody who
+        can take over such a principal, the certain ways before the uncertain ones.
+        """
+
+        def direct_way(principal: Principal) -> Way:
             may = self.evaluator.may
-            found = {each: may(principal, each, resources(self.evaluator, principal, each)) for each in actions}
-            best = max(found.values())
-            return Way(verdict=best, actions=tuple(each for each in found if found[each].answer is best.answer))
+            verdicts = {
+                action: may(principal, action, resources(self.evaluator, principal, action)) for action in actions
+            }
+            best = max(verdicts.values())
+            return Way(
+                verdict=best, actions=tuple(action for action in verdicts if verdicts[action].answer is best.answer)
+            )
 
-        ways = {each.name: own(each) for each in self._all}
-        for actor in self._changers:
+        ways = {principal.name: direct_way(principal) for principal in self._all}
+        for actor in self._iam_writers:
             if ways[actor.name].verdict != YES:
-                ways[actor.name] = _best([ways[actor.name], *self._by_changes(actor, own, tuple(actions))])
-        for sure in (True, False):
-            new = [each for each in self._all if ways[each.name].verdict and (ways[each.name].verdict == YES) == sure]
-            while new:
-                new = self._spread(new, ways)
-        return {each.name: ways[each.name] for each in self.principals if ways[each.name].verdict}
+                ways[actor.name] = _most_certain(
+                    [ways[actor.name], *self._ways_by_policy_changes(actor, direct_way, tuple(actions))]
+                )
+        for is_certain in (True, False):
+            newly_able = [
+                principal
+                for principal in self._all
+                if ways[principal.name].verdict and (ways[principal.name].verdict == YES) == is_certain
+            ]
+            while newly_able:
+                newly_able = self._spread(newly_able, ways)
+        return {principal.name: ways[principal.name] for principal in self.principals if ways[principal.name].verdict}
 
     def user_of(self, role: Principal) -> Principal | None:
-        """A role that may depend on assuming this one, and that cannot show MFA."""
-        named = next((each for each in self.trust.named(role) if each.kind == "role"), None)
-        return named or (self._assumed_by.get(role.name) if self.trust.admits_account(role) else None)
+        """Return another role that may need to assume this role. A role cannot use MFA, so it would be locked out."""
+        named_role = next((caller for caller in self.trust.named(role) if caller.kind == "role"), None)
+        return named_role or (self._assumed_by.get(role.name) if self.trust.admits_account(role) else None)
 
     @cached_property
     def _assumed_by(self) -> Mapping[str, Principal]:
-        """For each role, a role of a service or an identity provider whose policies allow assuming it."""
-        actors = (each for each in self.principals if trusted(each, "Service") or trusted(each, "Federated"))
-        named = {pattern: actor for actor in actors for pattern in patterns(actor, ASSUME)}
-        targets = _Targets(self.principals)
-        return {role.name: actor for pattern, actor in named.items() for role in targets.matching(pattern)}
+        """By the name of a role, a role of a service or identity provider whose policies allow assuming it."""
+        actors = (role for role in self.principals if trusted(role, "Service") or trusted(role, "Federated"))
+        actor_by_pattern = {pattern: actor for actor in actors for pattern in patterns(actor, ASSUME)}
+        targets = _PrincipalIndex(self.principals)
+        return {role.name: actor for pattern, actor in actor_by_pattern.items() for role in targets.matching(pattern)}
 
     @cached_property
-    def _changers(self) -> Sequence[Principal]:
-        """Those with a right in IAM that is not only for reading."""
+    def _iam_writers(self) -> Sequence[Principal]:
+        """The users and roles that have a permission in IAM that is not only for reading."""
         reading = ("iam:get", "iam:list", "iam:generate", "iam:simulate")
         return [
             actor
             for actor in self.principals
             if any(
-                each.not_actions
-                or "*" in each.by_service
-                or not all(name.startswith(reading) for name in each.by_service["iam"])
-                for each in actor.about("iam")
-                if each.allows
+                statement.not_actions
+                or "*" in statement.by_service
+                or not all(name.startswith(reading) for name in statement.by_service["iam"])
+                for statement in actor.about("iam")
+                if statement.allows
             )
         ]
 
-    def _may(self, actor: Principal, actions: Iterable[str], *arns: str) -> tuple[Verdict, str]:
-        """The best verdict for these actions of IAM, with the action."""
+    def _best_action(self, actor: Principal, actions: Iterable[str], *arns: str) -> tuple[Verdict, str]:
+        """Return the best verdict for any of these IAM actions on any of the ARNs, and the action that has it."""
         resources = [as_resource(actor) if arn == actor.arn else Resource(arn) for arn in arns]
-        return max(((self.evaluator.may(actor, each, resources), each) for each in actions), key=lambda pair: pair[0])
+        return max(
+            ((self.evaluator.may(actor, action, resources), action) for action in actions), key=lambda pair: pair[0]
+        )
 
-    def _by_changes(self, actor: Principal, own: Callable[[Principal], Way], actions: tuple[str, ...]) -> Iterator[Way]:
-        """The ways in which the actor writes or removes a policy."""
-        for least in (YES, NO):
+    def _ways_by_policy_changes(
+        self, actor: Principal, direct_way: Callable[[Principal], Way], actions: tuple[str, ...]
+    ) -> Iterator[Way]:
+        """Yield the ways in which the actor gets the actions by writing or removing policies.
+
+        Each change is a method that returns the actor as it would be afterwards, with the verdict and the action for
+        making that change. The first round makes only the changes that are certainly allowed, and the second also those
+        that may be. A grant is tried again at the end, because a removed denial may have blocked it.
+
+        Args:
+            direct_way: Returns what a principal's own policies allow.
+        """
+        for min_verdict in (YES, NO):
             changed = actor
             verdict = YES
             means = ""
             for change in (self._with_grant, self._without_boundary, self._without_denials, self._with_grant):
-                after, (allowed, action) = change(changed, least)
-                if allowed and allowed >= least:
+                after, (allowed, action) = change(changed, min_verdict)
+                if allowed and allowed >= min_verdict:
                     changed = after
                     verdict = min(verdict, allowed)
                     means = means or action
-            if means and (way := own(changed)).verdict:
+            if means and (way := direct_way(changed)).verdict:
                 yield replace(way, verdict=min(verdict, way.verdict), means=means)
         for kind in ("User", "Role"):
             for action in (f"iam:Put{kind}Policy", f"iam:Attach{kind}Policy"):
                 if grants(actor, action):
-                    yield Way(verdict=self._empowers(actor, kind, action), actions=actions, means=action)
+                    yield Way(verdict=self._can_empower_other(actor, kind, action), actions=actions, means=action)
 
     def _with_grant(self, actor: Principal, _: Verdict) -> tuple[Principal, tuple[Verdict, str]]:
+        """Return the actor with all permissions, and whether and how it can write such a policy for itself."""
         kind = actor.kind.title()
-        managed = [arn for arn in actor.attached if ":aws:policy/" not in arn]
-        found = max(
-            self._may(actor, (f"iam:Put{kind}Policy", f"iam:Attach{kind}Policy"), actor.arn),
-            self._may(actor, ("iam:PutGroupPolicy", "iam:AttachGroupPolicy"), *actor.groups),
-            self._may(actor, _NEW_VERSION, *managed),
+        customer_policies = [arn for arn in actor.attached if ":aws:policy/" not in arn]
+        best = max(
+            self._best_action(actor, (f"iam:Put{kind}Policy", f"iam:Attach{kind}Policy"), actor.arn),
+            self._best_action(actor, ("iam:PutGroupPolicy", "iam:AttachGroupPolicy"), *actor.groups),
+            self._best_action(actor, _NEW_POLICY_VERSION, *customer_policies),
         )
-        return replace(actor, statements=(*actor.statements, EVERYTHING)), found
+        return replace(actor, statements=(*actor.statements, EVERYTHING)), best
 
     def _without_boundary(self, actor: Principal, _: Verdict) -> tuple[Principal, tuple[Verdict, str]]:
+        """Return the actor without its permissions boundary, and whether and how it can remove that boundary."""
         if not actor.boundary:
             return actor, (NO, "")
         actions = (f"iam:{verb}{actor.kind.title()}PermissionsBoundary" for verb in ("Delete", "Put"))
-        found = max(self._may(actor, actions, actor.arn), self._removes(actor, actor.boundary[0]))
-        return replace(actor, boundary=None), found
+        best = max(self._best_action(actor, actions, actor.arn), self._can_remove_policy(actor, actor.boundary[0]))
+        return replace(actor, boundary=None), best
 
-    def _without_denials(self, actor: Principal, least: Verdict) -> tuple[Principal, tuple[Verdict, str]]:
-        denials = {each.source: each for each in actor.statements if not each.allows}
-        verdicts = {source: self._removes(actor, each) for source, each in denials.items()}
-        removed = {source: found for source, found in verdicts.items() if found[0] and found[0] >= least}
-        left = tuple(each for each in actor.statements if each.allows or each.source not in removed)
-        return replace(actor, statements=left), min(removed.values(), default=(NO, ""))
+    def _without_denials(self, actor: Principal, min_verdict: Verdict) -> tuple[Principal, tuple[Verdict, str]]:
+        """Return the actor without the Deny statements that it can remove, and the least certain of these removals."""
+        denials = {statement.source: statement for statement in actor.statements if not statement.allows}
+        verdicts = {source: self._can_remove_policy(actor, denial) for source, denial in denials.items()}
+        removed = {source: removal for source, removal in verdicts.items() if removal[0] and removal[0] >= min_verdict}
+        remaining = tuple(
+            statement for statement in actor.statements if statement.allows or statement.source not in removed
+        )
+        return replace(actor, statements=remaining), min(removed.values(), default=(NO, ""))
 
-    def _removes(self, actor: Principal, statement: PolicyStatement) -> tuple[Verdict, str]:
-        """Whether the actor can get rid of the statement's policy."""
+    def _can_remove_policy(self, actor: Principal, statement: PolicyStatement) -> tuple[Verdict, str]:
+        """Return whether the actor can get rid of the statement's policy, and by which action."""
         source = statement.source
         holder = actor.attached.get(source, source)
         kind = "Group" if holder in actor.groups else actor.kind.title()
-        found = [self._may(actor, ("iam:RemoveUserFromGroup",), holder)] if kind == "Group" else []
+        options = [self._best_action(actor, ("iam:RemoveUserFromGroup",), holder)] if kind == "Group" else []
         if ":policy/" not in source:
-            found.append(self._may(actor, (f"iam:Delete{kind}Policy", f"iam:Put{kind}Policy"), holder))
+            options.append(self._best_action(actor, (f"iam:Delete{kind}Policy", f"iam:Put{kind}Policy"), holder))
         elif ":aws:policy/" not in source:
-            found.append(self._may(actor, _NEW_VERSION, source))
+            options.append(self._best_action(actor, _NEW_POLICY_VERSION, source))
         if source in actor.attached:
-            found.append(self._may(actor, (f"iam:Detach{kind}Policy",), holder))
-        return max(found, default=(NO, ""))
+            options.append(self._best_action(actor, (f"iam:Detach{kind}Policy",), holder))
+        return max(options, default=(NO, ""))
 
-    def _empowers(self, actor: Principal, kind: str, action: str) -> Verdict:
-        """Whether the actor can give a policy to a new or another user or role, and then act as it."""
+    def _can_empower_other(self, actor: Principal, kind: str, action: str) -> Verdict:
+        """Return whether the actor can give a policy to a new or another user or role, and then act as it.
+
+        Args:
+            kind: `User` or `Role`, as in the names of IAM's actions.
+            action: The action that attaches or puts the policy.
+        """
         may = self.evaluator.may
-        found = NO
-        for new in self.evaluator.some(actor, action, f"{kind.lower()}/"):
-            enters = self._may(actor, _CREDENTIALS, new.arn)[0] if kind == "User" else YES
-            found = max(found, min(may(actor, action, [new]), may(actor, f"iam:Create{kind}", [new]), enters))
-        for means, (targets, takes) in self._unbounded.items():
-            if found != YES and (means in _CREDENTIALS) == (kind == "User") and means != _JOIN:
+        best = NO
+        for new_principal in self.evaluator.some(actor, action, f"{kind.lower()}/"):
+            can_log_in = self._best_action(actor, _CREDENTIAL_ACTIONS, new_principal.arn)[0] if kind == "User" else YES
+            best = max(
+                best,
+                min(may(actor, action, [new_principal]), may(actor, f"iam:Create{kind}", [new_principal]), can_log_in),
+            )
+        for means, (targets, can_take_over) in self._unbounded_takeovers.items():
+            if best != YES and (means in _CREDENTIAL_ACTIONS) == (kind == "User") and means != _JOIN_GROUP:
                 writes = (
-                    min(takes(actor, each), may(actor, action, [as_resource(each)]))
-                    for each in self._candidates(actor, means, targets)
-                    if each is not actor
+                    min(can_take_over(actor, target), may(actor, action, [as_resource(target)]))
+                    for target in self._candidates(actor, means, targets)
+                    if target is not actor
                 )
-                found = max(found, next(filter(None, writes), NO))
-        return found
+                best = max(best, next(filter(None, writes), NO))
+        return best
 
     @cached_property
-    def _unbounded(self) -> Mapping[str, tuple[_Targets, Callable[[Principal, Principal], Verdict]]]:
-        return self._steps([each for each in self.principals if each.boundary is None])
+    def _unbounded_takeovers(self) -> Mapping[str, tuple[_PrincipalIndex, Callable[[Principal, Principal], Verdict]]]:
+        """The takeovers of users and roles without a permissions boundary, whose new policy nothing would limit."""
+        return self._takeovers([principal for principal in self.principals if principal.boundary is None])
 
-    def _steps(
+    def _takeovers(
         self, principals: Sequence[Principal]
-    ) -> Mapping[str, tuple[_Targets, Callable[[Principal, Principal], Verdict]]]:
-        """For each action that takes another's rights: whose it can take, and whether an actor can take them."""
-        roles = [each for each in principals if each.kind == "role" and not each.of_identity_center]
-        users = _Targets(each for each in principals if each.kind == "user")
+    ) -> Mapping[str, tuple[_PrincipalIndex, Callable[[Principal, Principal], Verdict]]]:
+        """Return the takeovers of these principals, by the action that is their means.
+
+        Each takeover has an index of its possible targets, and a function that says whether an actor can take over a
+        target.
+        """
+        roles = [principal for principal in principals if principal.kind == "role" and not principal.of_identity_center]
+        users = _PrincipalIndex(principal for principal in principals if principal.kind == "user")
         return {
-            ASSUME: (_Targets(filter(self.trust.admits_account, roles)), self.trust.assumes),
-            _HAND_OVER_ROLE: (_Targets(each for each in roles if trusted(each, "Service")), self._passes),
-            _RETRUST: (_Targets(roles), partial(self._may_on, _RETRUST)),
-            _JOIN: (_Targets(each for each in principals if each.kind == "group"), partial(self._may_on, _JOIN)),
-            **{action: (users, partial(self._may_on, action)) for action in _CREDENTIALS},
+            ASSUME: (_PrincipalIndex(filter(self.trust.admits_account, roles)), self.trust.assumes),
+            _ROLE_PASSING: (_PrincipalIndex(role for role in roles if trusted(role, "Service")), self._can_pass_role),
+            _UPDATE_TRUST_POLICY: (_PrincipalIndex(roles), partial(self._may_on, _UPDATE_TRUST_POLICY)),
+            _JOIN_GROUP: (
+                _PrincipalIndex(principal for principal in principals if principal.kind == "group"),
+                partial(self._may_on, _JOIN_GROUP),
+            ),
+            **{action: (users, partial(self._may_on, action)) for action in _CREDENTIAL_ACTIONS},
         }
 
     def _may_on(self, action: str, actor: Principal, target: Principal) -> Verdict:
         return self.evaluator.may(actor, action, [as_resource(target)])
 
-    def _passes(self, actor: Principal, role: Principal) -> Verdict:
-        """Whether the actor can make a service run its code with the role."""
-        found = NO
+    def _can_pass_role(self, actor: Principal, role: Principal) -> Verdict:
+        """Return whether the actor can pass the role to a service, and make that service run its code."""
+        best = NO
         for service in trusted(role, "Service"):
-            if any(grants(actor, each) for each in _RUNS_CODE.get(service.partition(".")[0], ())):
-                runs = max(self._anywhere(actor, each) for each in _RUNS_CODE[service.partition(".")[0]])
+            if any(grants(actor, action) for action in _RUNS_CODE.get(service.partition(".")[0], ())):
+                runs = max(self._may_on_any_resource(actor, action) for action in _RUNS_CODE[service.partition(".")[0]])
                 passed = Resource(role.arn, {**as_resource(role).keys, "iam:passedtoservice": service})
-                found = max(found, min(runs, self.evaluator.may(actor, _HAND_OVER_ROLE, [passed])))
-        return found
+                best = max(best, min(runs, self.evaluator.may(actor, _ROLE_PASSING, [passed])))
+        return best
 
-    def _anywhere(self, actor: Principal, action: str) -> Verdict:
+    def _may_on_any_resource(self, actor: Principal, action: str) -> Verdict:
         return self.evaluator.may(actor, action, self.evaluator.some(actor, action, ""))
 
-    def _candidates(self, actor: Principal, means: str, targets: _Targets) -> Iterator[Principal]:
-        """The targets that the actor's grants of the action name."""
-        named = patterns(actor, means)
-        if "*" in named and not self._usable(actor, means):
+    def _candidates(self, actor: Principal, means: str, targets: _PrincipalIndex) -> Iterator[Principal]:
+        """Yield the targets that the actor's grants of the action `means` name."""
+        resource_patterns = patterns(actor, means)
+        if "*" in resource_patterns and not self._is_grant_usable(actor, means):
             return
-        for pattern in named:
+        for pattern in resource_patterns:
             yield from targets.matching(pattern)
 
-    def _usable(self, actor: Principal, means: str) -> bool:
-        """Whether a grant for all resources can be of use; this saves trying each of thousands of roles."""
-        if means == _HAND_OVER_ROLE and not any(
-            grants(actor, each) for actions in _RUNS_CODE.values() for each in actions
+    def _is_grant_usable(self, actor: Principal, means: str) -> bool:
+        """Return whether a grant for all resources can be used at all. This saves trying each of thousands of roles."""
+        if means == _ROLE_PASSING and not any(
+            grants(actor, action) for actions in _RUNS_CODE.values() for action in actions
         ):
             return False
-        named = (each.arn.split(":", 5)[-1] for each in self.evaluator.some(actor, means, ""))
-        names = (f"{kind}/{name}" if "/" not in name else name for name in named for kind in ("user", "group", "role"))
-        return bool(self.evaluator.may(actor, means, (Resource(self.evaluator.arn("iam", each)) for each in names)))
+        sample_names = (resource.arn.split(":", 5)[-1] for resource in self.evaluator.some(actor, means, ""))
+        names = (
+            f"{kind}/{name}" if "/" not in name else name for name in sample_names for kind in ("user", "group", "role")
+        )
+        return bool(self.evaluator.may(actor, means, (Resource(self.evaluator.arn("iam", name)) for name in names)))
 
     def _spread(self, able: Sequence[Principal], ways: dict[str, Way]) -> list[Principal]:
-        """Add the ways through these principals, and return those that got one."""
+        """Record in `ways` who can take over one of the `able` principals, and return those whose way has improved."""
         improved: dict[str, Principal] = {}
 
         def offer(actor: Principal, means: str, target: Principal, step: Verdict) -> bool:
+            """Record the way through the target if it is better than the actor's; return whether it exists."""
             verdict = min(step, ways[target.name].verdict)
             if verdict.answer > ways[actor.name].verdict.answer:
                 ways[actor.name] = replace(ways[target.name], verdict=verdict, means=means, through=target)
@@ -266,13 +330,13 @@ class Reach:
         for role in able:
             for caller, verdict in self.trust.callers(role):
                 offer(caller, ASSUME, role, verdict)
-        for means, (targets, takes) in self._steps(able).items():
-            for actor in self.principals if means == ASSUME else self._changers:
-                if ways[actor.name].verdict != YES and (means != _JOIN or actor.kind == "user"):
-                    found = (each for each in self._candidates(actor, means, targets) if each is not actor)
-                    any(offer(actor, means, each, takes(actor, each)) for each in found)
+        for means, (targets, can_take_over) in self._takeovers(able).items():
+            for actor in self.principals if means == ASSUME else self._iam_writers:
+                if ways[actor.name].verdict != YES and (means != _JOIN_GROUP or actor.kind == "user"):
+                    candidates = (target for target in self._candidates(actor, means, targets) if target is not actor)
+                    any(offer(actor, means, target, can_take_over(actor, target)) for target in candidates)
         return list(improved.values())
 
 
-def _best(ways: Iterable[Way]) -> Way:
+def _most_certain(ways: Iterable[Way]) -> Way:
     return max(ways, key=lambda way: way.verdict.answer)

@@ -1,4 +1,12 @@
-"""Checks of the rules about the account's identities: root user, users, roles and client hosts."""
+"""The posture rules about the account's root user, IAM users and roles (IA).
+
+Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the account, and yields
+findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`.
+
+Several rules ask who could do a dangerous action with stolen credentials, that is, without MFA and from an outside
+network. `iam_reach.py` answers that from the policies, also for users and roles that could first grant themselves the
+action or assume another role. Its verdict is YES, NO (which is false), or unknown with a `doubt`.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +31,7 @@ DESTRUCTIVE = ("cloudhsm:DeleteBackup", "cloudhsm:DeleteCluster", "cloudhsm:Dele
 OPENING = ("ec2:AuthorizeSecurityGroupIngress", "ec2:ModifySecurityGroupRules")
 CHANGING = ("cloudhsm:InitializeCluster", "cloudhsm:ModifyCluster", "cloudhsm:PutResourcePolicy")
 SECRETS = ("secretsmanager:GetSecretValue",)
-_SILENCING = (
+_LOG_TAMPERING_ACTIONS = (
     "cloudtrail:DeleteTrail",
     "cloudtrail:PutEventSelectors",
     "cloudtrail:StopLogging",
@@ -32,215 +40,265 @@ _SILENCING = (
     "logs:DeleteLogStream",
     "logs:PutRetentionPolicy",
 )
-_ON_BACKUPS = (
+"""The actions that stop or delete the logs of CloudTrail and of the HSMs."""
+_BACKUP_ACTIONS = (
     "cloudhsm:CopyBackupToRegion",
     "cloudhsm:DeleteBackup",
     "cloudhsm:ModifyBackupAttributes",
     "cloudhsm:PutResourcePolicy",
     "cloudhsm:RestoreBackup",
 )
-_USING = (
+"""The actions whose resource is a backup."""
+_CLOUDHSM_ACTIONS = (
     *DESTRUCTIVE,
     *CHANGING,
-    *_ON_BACKUPS,
+    *_BACKUP_ACTIONS,
     *(f"cloudhsm:{name}" for name in ("CreateCluster", "CreateHsm", "DescribeBackups", "DescribeClusters")),
 )
-_OLDEST_KEY = timedelta(days=90)
+"""The actions that count as using CloudHSM."""
+_MAX_KEY_AGE = timedelta(days=90)
 _MOST_NAMED_GROUPS = 5
-"""More ARNs would not fit into a user's inline policies."""
+"""The most security groups that a suggested policy names. More ARNs would not fit into a user's inline policies."""
 
 
 def root_user(root: RootUser, _: AccountFacts) -> Iterator[Observation]:
-    """IA-01."""
-    found = []
+    """Check that the root user has MFA or no password, and has no access keys (IA-01)."""
+    findings = []
     if root.has_password and not root.has_mfa:
-        found.append(broken("the root user has no MFA", about="root"))
+        findings.append(broken("the root user has no MFA", about="root"))
     if root.has_access_keys:
-        found.append(broken("the root user has access keys", about="root"))
-    return or_kept(found, f"the root user has {'MFA' if root.has_mfa else 'no password'} and no access keys")
+        findings.append(broken("the root user has access keys", about="root"))
+    return or_kept(findings, f"the root user has {'MFA' if root.has_mfa else 'no password'} and no access keys")
 
 
 def console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-02."""
-    people = [user for user in users if user.has_password]
-    without = (
+    """Check that every IAM user with a console password has MFA (IA-02)."""
+    console_users = [user for user in users if user.has_password]
+    without_mfa = (
         broken(
             f"user {user.name} has a console password and no MFA; the next command removes the password",
             f"user/{user.name}",
             AwsCommand(f"iam delete-login-profile --user-name {shell_word(user.name)}"),
         )
-        for user in people
+        for user in console_users
         if not user.has_mfa
     )
-    found = (*without, *_unreported(users, facts))
-    return _dated(or_kept(found, f"{counted(len(people), 'user')} with a console password, all with MFA"), users)
+    findings = (*without_mfa, *_unreported_user_findings(users, facts))
+    return _add_report_time(
+        or_kept(findings, f"{counted(len(console_users), 'user')} with a console password, all with MFA"), users
+    )
 
 
 def key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-03."""
-    old = (
+    """Check that no active access key is older than 90 days (IA-03)."""
+    findings = (
         broken(
-            f"an access key of {user.name} is {(facts.at - since).days} days old",
+            f"an access key of {user.name} is {(facts.at - created).days} days old",
             f"user/{user.name}",
             f"move whatever uses the key of {user.name} to a role or a new key, then deactivate the old key",
         )
-        if since
+        if created
         else unknown(f"the credential report has no date for an access key of {user.name}", f"user/{user.name}")
         for user in users
-        for since in user.keys_since
-        if since is None or facts.at - since > _OLDEST_KEY
+        for created in user.keys_since
+        if created is None or facts.at - created > _MAX_KEY_AGE
     )
-    number = sum(len(user.keys_since) for user in users)
-    return _dated(or_kept(old, f"{counted(number, 'access key')}, none older than {_OLDEST_KEY.days} days"), users)
+    key_count = sum(len(user.keys_since) for user in users)
+    return _add_report_time(
+        or_kept(findings, f"{counted(key_count, 'access key')}, none older than {_MAX_KEY_AGE.days} days"), users
+    )
 
 
 def destroying(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-04."""
+    """Check that stolen credentials cannot delete clusters, HSMs or backups (IA-04)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(DESTRUCTIVE, "destroy clusters, HSMs or backups")
 
 
 def opening(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-05."""
+    """Check that stolen credentials cannot open the HSMs' ports in their security group (IA-05)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(OPENING, "open the HSMs' ports")
 
 
 def reading_secrets(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-06."""
+    """Check that stolen credentials cannot read every secret in Secrets Manager (IA-06)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(SECRETS, "read every secret")
 
 
 def host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-07."""
+    """Check that each client host on EC2 has an instance profile with a role (IA-07)."""
     if not profiles:
         return iter((not_applicable("no client host of the context is an EC2 instance"),))
-    found = []
+    findings = []
     for instance, profile in profiles.items():
         host = f"client host {facts.hosts.get(instance, instance)}"
         if not profile:
-            found.append(broken(f"{host} has no role", instance, profile_fix(instance, "")))
+            findings.append(broken(f"{host} has no role", instance, profile_fix(instance, "")))
         elif isinstance(facts.principals, Failed):
-            found.append(unknown(f"{host}: {facts.principals.error}", instance, facts.principals.error.hint))
-        elif not any(profile in each.profiles for each in facts.principals.value):
+            findings.append(unknown(f"{host}: {facts.principals.error}", instance, facts.principals.error.hint))
+        elif not any(profile in principal.profiles for principal in facts.principals.value):
             says = f"{host} has an instance profile without a role"
-            found.append(broken(says, instance, profile_fix(instance, profile)))
-    return or_kept(found, f"{counted(len(profiles), 'client host')} with a role")
+            findings.append(broken(says, instance, profile_fix(instance, profile)))
+    return or_kept(findings, f"{counted(len(profiles), 'client host')} with a role")
 
 
 def changing(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-08."""
+    """Check that stolen credentials cannot initialize or modify clusters, or share backups (IA-08)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(CHANGING, "change clusters or share backups")
 
 
 def separate_duties(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-09."""
+    """Check that no stolen credentials can delete both HSMs and the logs of that deletion (IA-09)."""
     rights = _Rights(Reach(principals, facts), facts)
-    return rights.nobody_may(_SILENCING, "delete HSMs or backups, and the logs that record it", besides=DESTRUCTIVE)
+    return rights.nobody_may(
+        _LOG_TAMPERING_ACTIONS, "delete HSMs or backups, and the logs that record it", besides=DESTRUCTIVE
+    )
 
 
 def roles_instead_of_keys(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
-    """IA-10."""
+    """Check that no IAM user with an access key has permissions in CloudHSM (IA-10)."""
     if isinstance(facts.principals, Failed):
         return iter((unknown(str(facts.principals.error), fix=facts.principals.error.hint),))
-    holders = {f"user/{user.name}" for user in users if user.keys_since}
+    key_holders = {f"user/{user.name}" for user in users if user.keys_since}
     evaluator = Evaluator(facts)
-    found = list(_unreported(users, facts))
-    for user in (each for each in facts.principals.value if each.name in holders):
-        verdict = max(evaluator.may(user, each, _resources(facts, evaluator, user, each)) for each in _USING)
+    findings = list(_unreported_user_findings(users, facts))
+    for user in (principal for principal in facts.principals.value if principal.name in key_holders):
+        verdict = max(
+            evaluator.may(user, action, _protected_resources(facts, evaluator, user, action))
+            for action in _CLOUDHSM_ACTIONS
+        )
         if verdict == YES:
             fix = f"move the CloudHSM permissions of {user.name} to a role that it assumes"
-            found.append(broken(f"{user.name} has an access key and CloudHSM permissions", user.name, fix))
+            findings.append(broken(f"{user.name} has an access key and CloudHSM permissions", user.name, fix))
         elif verdict:
             says = f"{user.name} has an access key and may have CloudHSM permissions: {verdict.doubt}"
-            found.append(unknown(says, user.name, _review(user)))
-    says = f"{counted(len(holders), 'user')} with access keys, none with CloudHSM permissions"
-    return _dated(or_kept(found, says), users)
+            findings.append(unknown(says, user.name, _review_advice(user)))
+    says = f"{counted(len(key_holders), 'user')} with access keys, none with CloudHSM permissions"
+    return _add_report_time(or_kept(findings, says), users)
 
 
-def _unreported(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
-    """The users that are newer than the credential report."""
+def _unreported_user_findings(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+    """Yield an unknown finding for each user that is newer than the credential report."""
     reported = {user.name for user in users}
-    for each in facts.principals.value if isinstance(facts.principals, Ok) else ():
-        if each.kind == "user" and each.own_name not in reported:
+    for principal in facts.principals.value if isinstance(facts.principals, Ok) else ():
+        if principal.kind == "user" and principal.own_name not in reported:
             fix = "check again later: IAM writes a new report at most every four hours"
-            yield unknown(f"{each.name} is not in the credential report yet", each.name, fix)
+            yield unknown(f"{principal.name} is not in the credential report yet", principal.name, fix)
 
 
-def _dated(found: Iterator[Observation], users: Sequence[IamUser]) -> Iterator[Observation]:
-    """The observations with the time of an older credential report."""
-    at = users[0].reported if users else None
-    return (replace(each, at=at, says=f"{each.says} (as of {at:%H:%M} UTC)") if at else each for each in found)
+def _add_report_time(findings: Iterator[Observation], users: Sequence[IamUser]) -> Iterator[Observation]:
+    """Add the time of the credential report to the findings, unless IAM has just written that report."""
+    report_time = users[0].reported if users else None
+    return (
+        replace(finding, at=report_time, says=f"{finding.says} (as of {report_time:%H:%M} UTC)")
+        if report_time
+        else finding
+        for finding in findings
+    )
 
 
-def _review(principal: Principal) -> str:
+def _review_advice(principal: Principal) -> str:
     return f"review {principal.name}; if it is safe, add a waiver: hsmctl help posture"
 
 
-def _resources(facts: AccountFacts, evaluator: Evaluator, principal: Principal, action: str) -> Iterator[Resource]:
-    """What the action must not reach. Without a cluster, that is the next one."""
+def _protected_resources(
+    facts: AccountFacts, evaluator: Evaluator, principal: Principal, action: str
+) -> Iterator[Resource]:
+    """Yield the resources that must be protected from the action.
+
+    If there is no cluster, a made-up id stands for the next one. If the principal may tag a cluster, it can choose the
+    tags, so a condition on them protects nothing.
+    """
     service = action.partition(":")[0]
-    ids = [cluster.cluster_id for cluster in facts.clusters] or [f"cluster-{ANY}"]
-    if action in _ON_BACKUPS or service == "cloudtrail":
+    cluster_ids = [cluster.cluster_id for cluster in facts.clusters] or [f"cluster-{ANY}"]
+    if action in _BACKUP_ACTIONS or service == "cloudtrail":
         yield from evaluator.some(principal, action, "trail/" if service == "cloudtrail" else "backup/")
     elif service == "secretsmanager":
         yield Resource(evaluator.arn(service, f"secret:{ANY}-AbCdEf"), tag_keys("resource", {}))
     elif service == "logs":
-        ends = ("", ":*", f":log-stream:hsm-{ANY}")
-        yield from (Resource(evaluator.arn(service, f"log-group:/aws/cloudhsm/{i}{end}")) for i in ids for end in ends)
+        suffixes = ("", ":*", f":log-stream:hsm-{ANY}")
+        yield from (
+            Resource(evaluator.arn(service, f"log-group:/aws/cloudhsm/{cluster_id}{suffix}"))
+            for cluster_id in cluster_ids
+            for suffix in suffixes
+        )
     elif service == "ec2":
-        vpcs = {each.security_group: each.vpc_id for each in facts.clusters if each.security_group}
+        vpcs = {cluster.security_group: cluster.vpc_id for cluster in facts.clusters if cluster.security_group}
         for group, vpc in vpcs.items():
-            place = {"ec2:vpc": evaluator.arn(service, f"vpc/{vpc}"), "ec2:region": facts.region}
-            yield Resource(evaluator.arn(service, f"security-group/{group}"), place)
+            location_keys = {"ec2:vpc": evaluator.arn(service, f"vpc/{vpc}"), "ec2:region": facts.region}
+            yield Resource(evaluator.arn(service, f"security-group/{group}"), location_keys)
         if not vpcs:
             yield Resource(evaluator.arn(service, f"security-group/sg-{ANY}"))
     else:
         tags = {cluster.cluster_id: cluster.tags for cluster in facts.clusters}
-        for name in ids:
+        for name in cluster_ids:
             arn = evaluator.arn(service, f"cluster/{name}")
             keys = tag_keys("resource", tags.get(name, {}))
-            retags = evaluator.may(principal, "cloudhsm:TagResource", [Resource(arn, keys)])
-            yield Resource(arn, {"aws:resourcetag/": Chosen.FREELY} if retags == YES else {} if retags else keys)
+            may_tag = evaluator.may(principal, "cloudhsm:TagResource", [Resource(arn, keys)])
+            yield Resource(arn, {"aws:resourcetag/": Chosen.FREELY} if may_tag == YES else {} if may_tag else keys)
         if action == "cloudhsm:DeleteHsm":  # it has no resource-level permissions, so a denial for clusters misses it
             yield Resource("*", tag_keys("resource", {}))
 
 
 @dataclass(frozen=True, slots=True)
 class _Rights:
-    """Judges who can do actions without MFA and from a foreign network."""
+    """Finds the users and roles that can do actions without MFA and from an outside network."""
 
     reach: Reach
     facts: AccountFacts
 
     def nobody_may(self, actions: Sequence[str], what: str, besides: Sequence[str] = ()) -> Iterator[Observation]:
-        """Who can do one of the actions, and also one of `besides`; `what` says it in words."""
-        resources = partial(_resources, self.facts)
+        """Yield a finding for each user or role that can do one of the actions, or one that passes the rule.
+
+        Args:
+            what: The actions in words, to follow "can".
+            besides: If given, only users and roles that can also do one of these actions are reported.
+        """
+        resources = partial(_protected_resources, self.facts)
         ways = self.reach.ways(actions, resources)
-        also = self.reach.ways(besides, resources) if besides and ways else ways
+        other_ways = self.reach.ways(besides, resources) if besides and ways else ways
         users = self.facts.users.value if isinstance(self.facts.users, Ok) else ()
         programs = {f"user/{user.name}" for user in users if user.is_program}
-        found = []
-        foreign = []
-        for each in self.reach.principals:
-            if each.name not in ways or each.name not in also:
+        findings = []
+        managed_elsewhere = []
+        for principal in self.reach.principals:
+            if principal.name not in ways or principal.name not in other_ways:
                 continue
-            way = ways[each.name]
-            if owner := self.reach.trust.owner(each):
-                says = f"{each.name} is managed by {owner}, which controls who uses it and whether MFA is required"
-                foreign.append(replace(not_applicable(says), about=each.name))
-            elif (verdict := min(way.verdict, also[each.name].verdict, self.reach.trust.exposed(each))) == YES:
-                fix = self._fix(each, ways, actions, is_program=each.name in programs)
-                warns = each.name in programs and begins_with_aws(fix)
-                note = "; it has no MFA device, so the next command stops any program that does this" if warns else ""
-                found.append(broken(f"{each.name} can {what}: {_how(way)}{note}", each.name, fix))
+            way = ways[principal.name]
+            if owner := self.reach.trust.owner(principal):
+                says = f"{principal.name} is managed by {owner}, which controls who uses it and whether MFA is required"
+                managed_elsewhere.append(replace(not_applicable(says), about=principal.name))
+            elif (
+                verdict := min(way.verdict, other_ways[principal.name].verdict, self.reach.trust.exposed(principal))
+            ) == YES:
+                fix = self._fix(principal, ways, actions, is_program=principal.name in programs)
+                stops_program = principal.name in programs and begins_with_aws(fix)
+                note = (
+                    "; it has no MFA device, so the next command stops any program that does this"
+                    if stops_program
+                    else ""
+                )
+                findings.append(broken(f"{principal.name} can {what}: {_describe_way(way)}{note}", principal.name, fix))
             elif verdict:
-                found.append(unknown(f"{each.name} may be able to {what}: {verdict.doubt}", each.name, _review(each)))
-        judged = len(self.reach.principals) - len(foreign)
+                findings.append(
+                    unknown(
+                        f"{principal.name} may be able to {what}: {verdict.doubt}",
+                        principal.name,
+                        _review_advice(principal),
+                    )
+                )
+        checked_count = len(self.reach.principals) - len(managed_elsewhere)
         yield from or_kept(
-            found, f"{judged} users and roles checked; none can do this from an outside network without MFA"
+            findings, f"{checked_count} users and roles checked; none can do this from an outside network without MFA"
         )
-        yield from foreign
+        yield from managed_elsewhere
 
     def _fix(self, principal: Principal, ways: Mapping[str, Way], actions: Sequence[str], *, is_program: bool) -> str:
+        """Return the fix for a user or role that can do the actions.
+
+        Args:
+            ways: How each user and role can do the actions, by its name.
+            is_program: Whether it is a user with only access keys, which cannot use MFA.
+        """
         way = ways[principal.name]
         if principal.kind == "role":
             return role_fix(principal, way, self.reach)
@@ -248,12 +306,13 @@ class _Rights:
             return narrowing(principal, way)
         if way.means == ASSUME and way.through:
             return role_fix(way.through, ways[way.through.name], self.reach)
-        groups = [each.arn for each in _resources(self.facts, self.reach.evaluator, principal, OPENING[0])]
-        named = actions == OPENING and len(groups) <= _MOST_NAMED_GROUPS and ANY not in groups[0]
-        return user_fix(principal, way, actions, groups if named else ("*",))
+        groups = [group.arn for group in _protected_resources(self.facts, self.reach.evaluator, principal, OPENING[0])]
+        names_groups = actions == OPENING and len(groups) <= _MOST_NAMED_GROUPS and ANY not in groups[0]
+        return user_fix(principal, way, actions, groups if names_groups else ("*",))
 
 
-def _how(way: Way) -> str:
+def _describe_way(way: Way) -> str:
+    """Return in words how a user or role gets to do the actions."""
     actions = ", ".join(way.actions)
     if way.through:
         return f"{way.means} gives it the permissions of {way.through.name}"

@@ -1,4 +1,9 @@
-"""Who can assume a role without MFA and from a foreign network, by its trust policy."""
+"""Evaluates trust policies: who can assume a role without MFA and from an outside network.
+
+The posture rules about the account (IA) report a role with dangerous permissions only if stolen credentials can get
+into it. A verdict is YES, NO (which is false) or unknown; the `min` of verdicts is their "and", and the `max` is their
+"or". A context holds a request's condition keys, where `FREELY` marks a value that the caller can choose.
+"""
 
 from __future__ import annotations
 
@@ -24,161 +29,206 @@ from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 ASSUME = "sts:AssumeRole"
 EVERYTHING = PolicyStatement(allows=True, actions=("*",))
-_OF_ORGANIZATION = re.compile(r"OrganizationAccountAccessRole|AWSControlTowerExecution|stacksets-exec-[0-9a-f]+")
-"""The roles through which AWS lets an organization manage its member accounts."""
-_SESSION: Context = dict.fromkeys(("sts:", "saml:", "aws:principalorgpaths"), Chosen.FREELY)
-_SOMEBODY: Context = dict.fromkeys(
+"""A statement that allows every action on every resource."""
+_ORGANIZATION_ROLES = re.compile(r"OrganizationAccountAccessRole|AWSControlTowerExecution|stacksets-exec-[0-9a-f]+")
+"""The names of the roles through which AWS lets an organization manage its member accounts."""
+_SESSION_KEYS: Context = dict.fromkeys(("sts:", "saml:", "aws:principalorgpaths"), Chosen.FREELY)
+"""The condition keys of a new session, such as the external id. Conditions on them are taken to stop nobody."""
+_UNKNOWN_CALLER_KEYS: Context = dict.fromkeys(
     ("aws:principaltag/", "aws:principaltype", "aws:username", "aws:userid"), Chosen.FREELY
 )
+"""The condition keys of a caller who is not known, and so may have any name and tags."""
 
 
 def trusted(role: Principal, kind: str) -> list[str]:
-    """The principals of a kind (AWS, Service, Federated) that the role's trust policy allows something."""
-    return [name for each in role.trust if each.allows for its_kind, name in each.trusted if its_kind == kind]
+    """Return the principals of one kind (AWS, Service or Federated) in the Allow statements of a trust policy."""
+    return [
+        name
+        for statement in role.trust
+        if statement.allows
+        for principal_kind, name in statement.trusted
+        if principal_kind == kind
+    ]
 
 
 def account_of(name: str) -> str:
-    """The account of an ARN or account id; empty for `*`, and for the id that IAM shows of a deleted principal."""
-    found = re.match(r"(?:arn:[^:]*:[^:]*::)?(\d{12})(?::|$)", name)
-    if found:
-        return found[1]
+    """Return the account id in an ARN or account id; empty for `*`, and for the id of a deleted principal."""
+    match = re.match(r"(?:arn:[^:]*:[^:]*::)?(\d{12})(?::|$)", name)
+    if match:
+        return match[1]
     return ""
 
 
 def as_resource(principal: Principal) -> Resource:
-    """The user or role as what a request is about."""
+    """Return a user or role as the resource of a request, with its tags."""
     return Resource(principal.arn, tag_keys("resource", principal.tags))
 
 
 class Trust:
-    """The trust policies of an account."""
+    """Answers who can assume the roles of one account."""
 
     def __init__(self, evaluator: Evaluator, principals: Sequence[Principal]) -> None:
-        """Know the users and roles that trust policies can name."""
+        """Take the account's users and roles, which the trust policies may name."""
         self._evaluator = evaluator
-        self._principals: Mapping[str, Principal] = {each.name: each for each in principals}
+        self._principals: Mapping[str, Principal] = {principal.name: principal for principal in principals}
         self._callers: dict[str, list[tuple[Principal, Verdict]]] = {}
-        self._like: dict[str, list[Principal]] = {}
+        self._principals_by_pattern: dict[str, list[Principal]] = {}
 
     def owner(self, role: Principal) -> str:
-        """Who decides about the role instead of this account; empty if nobody does."""
+        """Return who manages the role instead of this account, in words; empty if the account manages it."""
         if role.of_identity_center:
             return f"IAM Identity Center (permission set {role.own_name.partition('_')[2].rpartition('_')[0]})"
-        accounts = {account_of(name) for each in role.trust if each.allows for _, name in each.trusted}
-        if _OF_ORGANIZATION.fullmatch(role.own_name) and len(accounts) == 1 and accounts == self.others(role):
+        accounts = {account_of(name) for statement in role.trust if statement.allows for _, name in statement.trusted}
+        if _ORGANIZATION_ROLES.fullmatch(role.own_name) and len(accounts) == 1 and accounts == self.others(role):
             return f"the organization (account {accounts.pop()})"
         return ""
 
     def others(self, role: Principal) -> set[str]:
-        """The other accounts that the role trusts."""
+        """Return the ids of the other accounts that the role trusts."""
         return {account_of(name) for name in trusted(role, "AWS")} - {"", self._evaluator.account}
 
     def exposed(self, principal: Principal) -> Verdict:
-        """Whether stolen credentials are enough to act as the principal, also through a chain of roles."""
-        found = NO
-        seen = {(principal.name, Answer.YES)}
+        """Return whether stolen credentials are enough to act as the principal, also through a chain of roles."""
+        best = NO
+        visited = {(principal.name, Answer.YES)}
         chains = [(principal, YES)]
-        while chains and found != YES:
-            last, chain = chains.pop()
-            found = max(found, min(chain, self._from_outside(last)))
+        while chains and best != YES:
+            last, chain_verdict = chains.pop()
+            best = max(best, min(chain_verdict, self._direct_exposure(last)))
             for caller, verdict in self.callers(last):
-                longer = min(chain, verdict)
-                if (caller.name, longer.answer) not in seen and not self.owner(caller):
-                    seen.add((caller.name, longer.answer))
-                    chains.append((caller, longer))
-        return found
+                longer_verdict = min(chain_verdict, verdict)
+                if (caller.name, longer_verdict.answer) not in visited and not self.owner(caller):
+                    visited.add((caller.name, longer_verdict.answer))
+                    chains.append((caller, longer_verdict))
+        return best
 
     def callers(self, role: Principal) -> Sequence[tuple[Principal, Verdict]]:
-        """The users and roles that the trust policy singles out, and that can assume the role."""
+        """Return the users and roles that the trust policy names and that can assume the role, with verdicts."""
         if role.name not in self._callers:
-            found = ((each, self.assumes(each, role)) for each in self.named(role))
-            self._callers[role.name] = [(each, verdict) for each, verdict in found if verdict]
+            verdicts = ((caller, self.assumes(caller, role)) for caller in self.named(role))
+            self._callers[role.name] = [(caller, verdict) for caller, verdict in verdicts if verdict]
         return self._callers[role.name]
 
     def named(self, role: Principal) -> Iterator[Principal]:
-        """The users and roles that the trust policy names as principal or in a condition."""
-        yield from filter(None, map(self._known, trusted(role, "AWS")))
-        tests = (test for each in role.trust for test in each.conditions if test.key.lower() == "aws:principalarn")
+        """Yield the users and roles that the trust policy names, as principal or in aws:PrincipalArn."""
+        yield from filter(None, map(self._find_principal, trusted(role, "AWS")))
+        tests = (
+            test for statement in role.trust for test in statement.conditions if test.key.lower() == "aws:principalarn"
+        )
         for pattern in (value for test in tests for value in test.values):
-            if pattern not in self._like:
-                known = self._principals.values() if {"*", "?"} & set(pattern) else filter(None, [self._known(pattern)])
-                self._like[pattern] = [each for each in known if like(each.arn, pattern)]
-            yield from self._like[pattern]
+            if pattern not in self._principals_by_pattern:
+                candidates = (
+                    self._principals.values()
+                    if {"*", "?"} & set(pattern)
+                    else filter(None, [self._find_principal(pattern)])
+                )
+                self._principals_by_pattern[pattern] = [
+                    principal for principal in candidates if like(principal.arn, pattern)
+                ]
+            yield from self._principals_by_pattern[pattern]
 
     def assumes(self, caller: Principal, role: Principal) -> Verdict:
-        """Whether the caller can assume the role; one that the trust policy names needs no grant of its own."""
-        about = [each for each in covering(role.trust, ASSUME) if self._includes(each, caller.arn)]
-        direct = [each for each in about if not each.allows or self._names(each, caller)]
-        context = {**self._evaluator.context, **_SESSION, **caller_keys(caller)}
+        """Return whether the caller can assume the role.
+
+        If the trust policy names the caller directly, the caller's own policies need not allow it, but must not deny
+        it.
+        """
+        applicable = [statement for statement in covering(role.trust, ASSUME) if self._includes(statement, caller.arn)]
+        direct = [
+            statement for statement in applicable if not statement.allows or self._names_directly(statement, caller)
+        ]
+        context = {**self._evaluator.context, **_SESSION_KEYS, **caller_keys(caller)}
         # A boundary need not allow it either, but its Deny counts.
         boundary = None if caller.boundary is None else (*caller.boundary, EVERYTHING)
         unless_denied = replace(caller, statements=(*caller.about("sts"), EVERYTHING), boundary=boundary)
         return max(
-            min(decide([statements], role.arn, context), self._evaluator.may(who, ASSUME, [as_resource(role)]))
-            for statements, who in ((about, caller), (direct, unless_denied))
+            min(decide([statements], role.arn, context), self._evaluator.may(principal, ASSUME, [as_resource(role)]))
+            for statements, principal in ((applicable, caller), (direct, unless_denied))
         )
 
     def admits_account(self, role: Principal) -> Verdict:
-        """Whether the trust policy leaves it to the policies of this account who can assume the role."""
+        """Return whether the role trusts this whole account, so that the callers' own policies decide."""
         return self._admits(role, self._evaluator.arn("iam", f"user/{ANY}"))
 
-    def _from_outside(self, principal: Principal) -> Verdict:
-        """Whether somebody whom this account's trust policies do not single out can have its credentials."""
+    def _direct_exposure(self, principal: Principal) -> Verdict:
+        """Return whether the principal can be used without going through a user or role that its trust policy names.
+
+        That is always so for an IAM user and for the role of a service, whose own credentials can be stolen.
+        """
         if not principal.trust or trusted(principal, "Service"):
             return YES
-        found = [
+        verdicts = [
             self.admits_account(principal),
-            *(self._federates(principal, each) for each in trusted(principal, "Federated")),
+            *(self._admits_provider(principal, provider) for provider in trusted(principal, "Federated")),
         ]
         for name in trusted(principal, "AWS"):
             if name == "*" or account_of(name) in self.others(principal):
                 stranger = dict.fromkeys(("aws:principalarn", "aws:principalaccount"), Chosen.FREELY)
-                found.append(self._admits(principal, name, {} if self._own_callers_only(principal) else stranger))
-            elif ":user/" in name and not self._known(name):
-                found.append(self._admits(principal, name))
-        return max(found)
+                verdicts.append(
+                    self._admits(principal, name, {} if self._names_only_own_callers(principal) else stranger)
+                )
+            elif ":user/" in name and not self._find_principal(name):
+                verdicts.append(self._admits(principal, name))
+        return max(verdicts)
 
-    def _own_callers_only(self, role: Principal) -> bool:
-        """Whether conditions name callers, and all of them in this account."""
-        tests = (test for each in role.trust for test in each.conditions if test.key.lower() == "aws:principalarn")
+    def _names_only_own_callers(self, role: Principal) -> bool:
+        """Return whether the trust policy has conditions on aws:PrincipalArn, and all name this account."""
+        tests = (
+            test for statement in role.trust for test in statement.conditions if test.key.lower() == "aws:principalarn"
+        )
         return {account_of(value) for test in tests for value in test.values} == {self._evaluator.account}
 
     def _admits(self, role: Principal, arn: str, keys: Context | None = None) -> Verdict:
-        about = [each for each in covering(role.trust, ASSUME) if self._includes(each, arn)]
-        context = {**self._evaluator.context, **_SESSION, **_SOMEBODY, "aws:principalarn": arn, **(keys or {})}
-        return decide([about], role.arn, context)
+        """Return whether the trust policy admits an unknown caller with this ARN and these further condition keys."""
+        applicable = [statement for statement in covering(role.trust, ASSUME) if self._includes(statement, arn)]
+        context = {
+            **self._evaluator.context,
+            **_SESSION_KEYS,
+            **_UNKNOWN_CALLER_KEYS,
+            "aws:principalarn": arn,
+            **(keys or {}),
+        }
+        return decide([applicable], role.arn, context)
 
-    def _federates(self, role: Principal, provider: str) -> Verdict:
-        """Whether a token of the provider is enough. Only a SAML provider itself knows whether it demands MFA."""
-        about = [each for each in role.trust if {("Federated", provider), ("AWS", "*")} & set(each.trusted)]
+    def _admits_provider(self, role: Principal, provider: str) -> Verdict:
+        """Return whether a token of the identity provider is enough to assume the role.
+
+        For SAML the answer is at most unknown, because only the provider knows whether it demands MFA.
+        """
+        applicable = [
+            statement for statement in role.trust if {("Federated", provider), ("AWS", "*")} & set(statement.trusted)
+        ]
         name = provider.partition("-provider/")[2] or provider
         is_saml = ":saml-provider/" in provider
         action = "sts:AssumeRoleWithSAML" if is_saml else "sts:AssumeRoleWithWebIdentity"
-        context = {**self._evaluator.context, **_SESSION, f"{name.lower()}:": Chosen.FREELY}
-        found = decide([covering(about, action) or covering(about, ASSUME)], role.arn, context)
+        context = {**self._evaluator.context, **_SESSION_KEYS, f"{name.lower()}:": Chosen.FREELY}
+        verdict = decide([covering(applicable, action) or covering(applicable, ASSUME)], role.arn, context)
         doubt = f"only the identity provider {name} knows whether MFA is required"
         if is_saml:
-            return min(found, Verdict(Answer.UNKNOWN, doubt))
-        return found
+            return min(verdict, Verdict(Answer.UNKNOWN, doubt))
+        return verdict
 
-    def _known(self, name: str) -> Principal | None:
-        """The user or role of this account with this ARN, or with a session of this ARN."""
+    def _find_principal(self, name: str) -> Principal | None:
+        """Return the user or role of this account that has this ARN, or a session with this ARN; else None."""
         if account_of(name) != self._evaluator.account:
             return None
         kind, *path = name.split(":", 5)[-1].split("/")
         return self._principals.get(f"role/{path[0]}" if kind == "assumed-role" else f"{kind}/{''.join(path[-1:])}")
 
-    def _names(self, statement: PolicyStatement, caller: Principal) -> bool:
-        return any(name == "*" or self._known(name) is caller for kind, name in statement.trusted if kind == "AWS")
+    def _names_directly(self, statement: PolicyStatement, caller: Principal) -> bool:
+        """Return whether the statement names the caller directly or with `*`, and not only by its account."""
+        return any(
+            name == "*" or self._find_principal(name) is caller for kind, name in statement.trusted if kind == "AWS"
+        )
 
     def _includes(self, statement: PolicyStatement, arn: str) -> bool:
-        """Whether the statement is about the caller: by name, by its account, or as one of all."""
+        """Return whether the statement applies to the caller with this ARN: by name, by its account, or with `*`."""
         account = account_of(arn)
-        caller = self._known(arn)
+        caller = self._find_principal(arn)
         return any(
             name in ("*", arn, account)
             or (name.endswith(":root") and account_of(name) == account)
-            or (caller is not None and self._known(name) is caller)
+            or (caller is not None and self._find_principal(name) is caller)
             for kind, name in statement.trusted
             if kind == "AWS"
         )

@@ -1,4 +1,7 @@
-"""The identities of an AWS account and their policies, as IAM describes them."""
+"""Data classes for the users, groups and roles of an AWS account, and for the statements of their IAM policies.
+
+`io/iam.py` fills them from IAM's answers, and the posture rules about the account (IA) evaluate them.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +31,11 @@ class IamUser:
     keys_since: tuple[datetime | None, ...]
     """When each active access key was created; None if the report does not say."""
     reported: datetime | None = None
-    """When IAM wrote the report, if that was not just now."""
+    """When IAM wrote the credential report; None if that was just now."""
 
     @property
     def is_program(self) -> bool:
-        """Whether it has only access keys, and so no way to show MFA."""
+        """Whether the user has only access keys, and so cannot authenticate with MFA."""
         return bool(self.keys_since) and not self.has_password and not self.has_mfa
 
 
@@ -50,38 +53,42 @@ class PolicyStatement:
     """One statement of an IAM policy."""
 
     allows: bool
+    """True for the effect Allow, False for Deny."""
     actions: tuple[str, ...]
     not_actions: tuple[str, ...] = ()
     resources: tuple[str, ...] = ("*",)
     not_resources: tuple[str, ...] = ()
     conditions: tuple[Condition, ...] = ()
     trusted: tuple[tuple[str, str], ...] = ()
-    """In a trust policy: kind (AWS, Service, Federated) and name of each principal."""
+    """In a trust policy, the kind (AWS, Service or Federated) and the name of each principal."""
     policy: str = ""
-    """The name of its policy."""
+    """The name of the statement's policy; empty in a trust policy."""
     source: str = ""
-    """The ARN of its managed policy, or of the user, group or role that has it inline."""
+    """The ARN of the managed policy, or of the user, group or role that has the statement in an inline policy."""
     doubt: str = ""
-    """Why it is unknown what it covers."""
+    """Why the statement cannot be evaluated with certainty; empty if it can."""
 
     @cached_property
     def by_service(self) -> Mapping[str, Sequence[str]]:
-        """Its Action or NotAction in lower case, by service; under `*` those that may be of any."""
-        found: dict[str, list[str]] = {}
+        """The patterns of Action or NotAction in lower case, by service.
+
+        `*` has those with a wildcard in the service.
+        """
+        patterns: dict[str, list[str]] = {}
         for pattern in self.not_actions or self.actions:
             service = pattern.lower().partition(":")[0]
-            found.setdefault("*" if "*" in service or "?" in service else service, []).append(pattern.lower())
-        return found
+            patterns.setdefault("*" if "*" in service or "?" in service else service, []).append(pattern.lower())
+        return patterns
 
 
 @dataclass(frozen=True, kw_only=True)
 class Principal:
-    """A user, group or role with everything that its policies say."""
+    """An IAM user, group or role, with the statements of all its policies."""
 
     name: str
     """user/NAME, group/NAME or role/NAME."""
     statements: tuple[PolicyStatement, ...]
-    """A user's include those of its groups."""
+    """The statements of the identity policies. Those of a user include those of its groups."""
     arn: str = ""
     boundary: tuple[PolicyStatement, ...] | None = None
     """The permissions boundary; None if there is none."""
@@ -96,17 +103,17 @@ class Principal:
 
     @property
     def kind(self) -> str:
-        """user, group or role."""
+        """The word `user`, `group` or `role`."""
         return self.name.partition("/")[0]
 
     @property
     def own_name(self) -> str:
-        """Its name in IAM."""
+        """The name in IAM, without the kind."""
         return self.name.partition("/")[2]
 
     @property
     def of_identity_center(self) -> bool:
-        """Whether it is the role of a permission set, which only AWS can change."""
+        """Whether this is the role of a permission set of IAM Identity Center, which only AWS can change."""
         return ":role/aws-reserved/sso.amazonaws.com/" in self.arn
 
     @cached_property
@@ -115,33 +122,41 @@ class Principal:
         return statements_of(self.trust_policy)
 
     def about(self, service: str) -> Sequence[PolicyStatement]:
-        """The statements that may be about an action of the service."""
-        if service not in self._about:
-            self._about[service] = [
-                each for each in self.statements if each.not_actions or {service, "*"} & each.by_service.keys()
+        """Return the statements that may apply to an action of this service, such as `iam`."""
+        if service not in self._statements_by_service:
+            self._statements_by_service[service] = [
+                statement
+                for statement in self.statements
+                if statement.not_actions or {service, "*"} & statement.by_service.keys()
             ]
-        return self._about[service]
+        return self._statements_by_service[service]
 
     @cached_property
-    def _about(self) -> dict[str, Sequence[PolicyStatement]]:
+    def _statements_by_service(self) -> dict[str, Sequence[PolicyStatement]]:
+        """The cache of `statements_for_service`, because an account may have thousands of roles."""
         return {}
 
 
 def statements_of(document: Mapping[str, Any], policy: str = "", source: str = "") -> tuple[PolicyStatement, ...]:
-    """The statements of a policy document (IAM user guide, policy grammar)."""
+    """Parse the statements of a policy document (IAM user guide, policy grammar).
+
+    Args:
+        policy: The policy's name.
+        source: The ARN of the managed policy, or of the user, group or role that has the policy inline.
+    """
     return tuple(
         PolicyStatement(
             allows=raw.get("Effect") == "Allow",
-            actions=_texts(raw.get("Action", ())),
-            not_actions=_texts(raw.get("NotAction", ())),
-            resources=_texts(raw.get("Resource", "*")),
-            not_resources=_texts(raw.get("NotResource", ())),
+            actions=_as_strings(raw.get("Action", ())),
+            not_actions=_as_strings(raw.get("NotAction", ())),
+            resources=_as_strings(raw.get("Resource", "*")),
+            not_resources=_as_strings(raw.get("NotResource", ())),
             conditions=tuple(
-                Condition(operator, key, _texts(values))
+                Condition(operator, key, _as_strings(values))
                 for operator, keys in raw.get("Condition", {}).items()
                 for key, values in keys.items()
             ),
-            trusted=_trusted(raw.get("Principal", "*" if "NotPrincipal" in raw else {})),
+            trusted=_parse_principals(raw.get("Principal", "*" if "NotPrincipal" in raw else {})),
             policy=policy,
             source=source,
             doubt="NotPrincipal is not evaluated" if "NotPrincipal" in raw else "",
@@ -151,16 +166,18 @@ def statements_of(document: Mapping[str, Any], policy: str = "", source: str = "
 
 
 def listed(value: Any) -> Sequence[Any]:  # noqa: ANN401 - JSON
-    """The values where IAM takes one or a list."""
+    """Return a value of a policy as a list; IAM takes a single value wherever it takes a list."""
     if isinstance(value, list | tuple):
         return value
     return [value]
 
 
-def _texts(value: object) -> tuple[str, ...]:
-    return tuple(str(each).lower() if isinstance(each, bool) else str(each) for each in listed(value))
+def _as_strings(value: object) -> tuple[str, ...]:
+    """Return one value or a list of values as strings, with Booleans as `true` and `false`."""
+    return tuple(str(item).lower() if isinstance(item, bool) else str(item) for item in listed(value))
 
 
-def _trusted(principal: str | Mapping[str, object]) -> tuple[tuple[str, str], ...]:
+def _parse_principals(principal: str | Mapping[str, object]) -> tuple[tuple[str, str], ...]:
+    """Return the kind and name of each principal in the element Principal of a trust policy."""
     kinds = {"AWS": principal} if isinstance(principal, str) else principal
-    return tuple((kind, name) for kind, names in kinds.items() for name in _texts(names))
+    return tuple((kind, name) for kind, names in kinds.items() for name in _as_strings(names))

@@ -1,4 +1,8 @@
-"""Checks of the rules about the audit logs of HSMs."""
+"""The posture rules about the audit logs that HSMs write to CloudWatch Logs (LG-04, LG-05 and LG-09).
+
+Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
+findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +19,24 @@ from hsmctl.posture.rules.observation import Observation, broken, kept, not_appl
 from hsmctl.posture.rules.records import AuditLogGroup
 
 LEAST_KEPT = 365
-"""Days that logs must be kept."""
+"""The shortest time for which logs must be kept, in days."""
 SERVICE_ROLE = (
     AwsCommand("iam get-role --role-name AWSServiceRoleForCloudHSM")
     + " || "
     + AwsCommand("iam create-service-linked-role --aws-service-name cloudhsm.amazonaws.com")
 )
-"""Creates the role with which CloudHSM delivers audit logs, unless it exists."""
-_MAY_BE_LATE = timedelta(minutes=15)
+"""The commands that create the role with which CloudHSM delivers audit logs, unless that role exists."""
+_MAX_DELIVERY_DELAY = timedelta(minutes=15)
+"""How long an entry may take to arrive. A younger gap in the sequence numbers is not reported."""
 _MANY_FAILED_LOGINS = 5
 
 
 def audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
-    """LG-04: a new HSM has no log until somebody logs in (user guide, interpreting audit logs)."""
+    """Check that every active HSM delivers an audit log (LG-04).
+
+    A new HSM has no log until somebody logs in (user guide, interpreting audit logs), so some HSMs without a log are
+    only unknown.
+    """
     active = [hsm.hsm_id for hsm in facts.cluster.active_hsms]
     silent = [name for name in active if name not in group.hsm_ids]
     if silent and len(silent) == len(active):
@@ -40,7 +49,7 @@ def audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observa
 
 
 def audit_kept(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
-    """LG-05."""
+    """Check that the audit logs are kept for a year (LG-05)."""
     if group.kept_days is not None and group.kept_days < LEAST_KEPT:
         put = f"logs put-retention-policy --log-group-name /aws/cloudhsm/{facts.cluster.cluster_id}"
         fix = aws(facts.cluster.region, f"{put} --retention-in-days 400")
@@ -53,10 +62,10 @@ def audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Iterator[Ob
     """Check the last day's audit logs for gaps, zeroization and failed logins (LG-09)."""
     if not any(log.entries for log in logs.values()):
         return iter((not_applicable("no HSM has logged anything in the last 24 hours"),))
-    observations = [
-        broken(f"{hsm_id}: {says}", hsm_id) for hsm_id, log in logs.items() for says in _suspicious(log, facts.at)
+    findings = [
+        broken(f"{hsm_id}: {says}", hsm_id) for hsm_id, log in logs.items() for says in _signs_of_attack(log, facts.at)
     ]
-    observations += (
+    findings += (
         unknown(f"{hsm_id}: only the newest entries were read: {log.error}", hsm_id, log.error.hint)
         for hsm_id, log in logs.items()
         if log.error
@@ -65,11 +74,12 @@ def audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Iterator[Ob
     if filtered_before := max(filter(None, (log.filtered_before for log in logs.values())), default=None):
         says = "no zeroize and few failed logins; the logs are large, so gaps were looked for only since "
         says += f"{filtered_before:%H:%M} UTC"
-    return or_kept(observations, says)
+    return or_kept(findings, says)
 
 
-def _suspicious(log: HsmLog, now: datetime) -> Iterator[str]:
-    lasting_gaps = (gap for gap in gaps(log.entries) if now - gap.before > _MAY_BE_LATE)
+def _signs_of_attack(log: HsmLog, now: datetime) -> Iterator[str]:
+    """Yield a sentence for each sign of an attack in one HSM's log."""
+    lasting_gaps = (gap for gap in gaps(log.entries) if now - gap.before > _MAX_DELIVERY_DELAY)
     yield from (f"entries {gap.first} to {gap.last} are missing" for gap in lasting_gaps)
     yield from (f"zeroize requested at {entry.at:%H:%M} UTC" for entry in log.entries if entry.opcode == "CN_ZEROIZE")
     failed = sum(entry.opcode == LOGIN and entry.code != SUCCESS for entry in log.entries)
@@ -80,7 +90,7 @@ def _suspicious(log: HsmLog, now: datetime) -> Iterator[str]:
 
 
 def how_long(days: int | None) -> str:
-    """A retention in words."""
+    """Return a retention period in words; None means that nothing is ever deleted."""
     if days is None:
         return "forever"
     return f"for {days} days"

@@ -1,4 +1,9 @@
-"""Checks of the rules about a cluster's subnets and security group."""
+"""The posture rules about a cluster's subnets and security group (NW).
+
+Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
+findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. A registered client is a host or address
+range that hsmctl's configuration lists as a client of the cluster.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +21,21 @@ from hsmctl.posture.rules.facts import ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 
 _HSM_PORTS = _FIRST_PORT, _LAST_PORT = min(PORTS), max(PORTS)
-_LEAST_FREE = 2
+_MIN_FREE_ADDRESSES = 2
 _AUTHORIZE = "authorize-security-group-ingress"
 _REVOKE = "revoke-security-group-ingress"
 
 
 def exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check who can reach the HSMs (NW-01). Instances come first, to be registered before their rule is revoked."""
+    """Check that only registered clients can reach the HSMs (NW-01).
+
+    Instances are reported first, so that the operator registers them before revoking the rule that admits them.
+    """
     open_sources = {access.source.name for access in network.exposure.opened if access.sure}
     for host in network.hosts:
-        observe = broken if host.admitted_as in open_sources else unknown
+        make_finding = broken if host.admitted_as in open_sources else unknown
         says = f"{host.title} is allowed in as {host.admitted_as}, and is not a registered client"
-        yield observe(says, host.admitted_as, host.registration + "  # if it is one of your clients")
+        yield make_finding(says, host.admitted_as, host.registration + "  # if it is one of your clients")
     for access in network.exposure.opened:
         source = access.source.name
         if access.sure:
@@ -41,73 +49,91 @@ def exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observatio
         yield kept("security groups, ACLs and routes let only registered clients through")
 
 
-def internet_routes(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check the subnets of the HSMs for routes to the internet (NW-02)."""
+def internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+    """Check that no subnet with an HSM has a route to an internet gateway (NW-02)."""
     for subnet_id in dict.fromkeys(hsm.subnet_id for hsm in facts.cluster.hsms if hsm.subnet_id):
-        subnet = found.snapshot.subnets.get(subnet_id)
-        table = found.snapshot.table_of(subnet) if subnet else None
+        subnet = network.snapshot.subnets.get(subnet_id)
+        table = network.snapshot.table_of(subnet) if subnet else None
         if table is None:
             yield unknown(f"the route table of {subnet_id} could not be read", about=subnet_id)
         elif any(route.kind is TargetKind.INTERNET and route.state != "blackhole" for route in table.routes):
             fix = aws(facts.cluster.region, f"ec2 describe-route-tables --route-table-ids {table.id}")
-            yield _of_own_subnet(
+            yield _excuse_in_shared_vpc(
                 broken(f"{subnet_id} has a route to the internet in {table.id}", subnet_id, fix), facts
             )
         else:
             yield kept(f"{subnet_id} has no route to an internet gateway")
 
 
-def own_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+def own_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster's security group allows the HSM ports among its members (NW-03)."""
-    return _of_group(found, facts, _missing_rules, f"allows ports {_FIRST_PORT}-{_LAST_PORT} among its members")
+    return _judge_security_group(
+        network, facts, _missing_rules, f"allows ports {_FIRST_PORT}-{_LAST_PORT} among its members"
+    )
 
 
 def _missing_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
+    """Yield a finding for each direction in which the group does not allow the HSM ports among its members."""
     for direction, rules in (("ingress", group.ingress), ("egress", group.egress)):
         ranges = [rule.ports for rule in rules if group.id in rule.group_ids]
         if not all(any(first <= port <= last for first, last in ranges) for port in PORTS):
-            fix = aws(region, _change(f"authorize-security-group-{direction}", group.id, _HSM_PORTS, group.id))
+            fix = aws(region, _rule_command(f"authorize-security-group-{direction}", group.id, _HSM_PORTS, group.id))
             yield broken(f"{group.id} lacks the self-referencing {direction} rule", group.id, fix)
 
 
-def other_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+def other_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster's security group opens no other ports (NW-04)."""
-    return _of_group(found, facts, _needless_rules, "opens no other ports")
+    return _judge_security_group(network, facts, _needless_rules, "opens no other ports")
 
 
 def _needless_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
-    listing = aws(region, f"ec2 describe-security-group-rules --filters Name=group-id,Values={group.id}")
+    """Yield a finding for each inbound rule that opens other ports than those of the HSMs, or is stale.
+
+    If a rule also covers the HSM ports, the fix only lists the rules, because revoking it could cut off clients.
+    """
+    list_command = aws(region, f"ec2 describe-security-group-rules --filters Name=group-id,Values={group.id}")
     for rule in group.ingress:
         first, last = rule.ports
         if first < _FIRST_PORT or last > _LAST_PORT:
             sources = (*(name for name, _ in rule.sources), *sorted(rule.group_ids))
-            fix = aws(region, *(_change(_REVOKE, group.id, rule.ports, name) for name in sources))
+            fix = aws(region, *(_rule_command(_REVOKE, group.id, rule.ports, name) for name in sources))
             in_use = first <= _LAST_PORT and last >= _FIRST_PORT
-            yield broken(f"{group.id} allows ports {first}-{last}", group.id, listing if in_use or not fix else fix)
+            yield broken(
+                f"{group.id} allows ports {first}-{last}", group.id, list_command if in_use or not fix else fix
+            )
         if rule.stale_ids:
             yield broken(
                 f"{group.id} references {', '.join(rule.stale_ids)} across a deleted peering connection",
                 group.id,
-                listing,
+                list_command,
             )
     if group.udp_ingress:
-        yield broken(f"{group.id} allows UDP ports", group.id, listing)
+        yield broken(f"{group.id} allows UDP ports", group.id, list_command)
 
 
-def _of_group(
-    found: NetworkAccess, facts: ClusterFacts, judge: Callable[[SecurityGroup, str], Iterator[Observation]], good: str
+def _judge_security_group(
+    network: NetworkAccess,
+    facts: ClusterFacts,
+    judge: Callable[[SecurityGroup, str], Iterator[Observation]],
+    passed_text: str,
 ) -> Iterator[Observation]:
-    name = facts.cluster.security_group
-    if group := found.snapshot.groups.get(name):
-        yield from or_kept(judge(group, facts.cluster.region), f"{name} {good}")
+    """Judge the cluster's security group, if it could be read.
+
+    Args:
+        judge: Gets the group and the region, and yields what is wrong.
+        passed_text: The evidence if nothing is wrong, to follow the group's id.
+    """
+    group_id = facts.cluster.security_group
+    if group := network.snapshot.groups.get(group_id):
+        yield from or_kept(judge(group, facts.cluster.region), f"{group_id} {passed_text}")
     elif facts.cluster.hsms:
-        yield unknown(f"the security group {name} could not be read")
+        yield unknown(f"the security group {group_id} could not be read")
 
 
 def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) -> str:
-    """Return the commands that replace the rules that admit an address range by rules for the registered clients in it.
+    """Return the commands that narrow an admitted address range to the registered clients in it.
 
-    Empty if such a rule is about other ports too.
+    The result is empty if the source is not an address range, or if a rule that admits it also covers other ports.
     """
     if opened.source.kind is not AccessSourceKind.RANGE:
         return ""
@@ -115,7 +141,7 @@ def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) 
     commands = list[str]()
     for group in filter(None, map(network.snapshot.groups.get, opened.group_ids)):
         rules = [rule for rule in group.ingress if rule.ports[0] <= _LAST_PORT and rule.ports[1] >= _FIRST_PORT]
-        named = {name for rule in rules for name, _ in rule.sources}
+        allowed_sources = {name for rule in rules for name, _ in rule.sources}
         for rule in rules:
             for name, cidrs in rule.sources:
                 if not any(cidr.covers(admitted) for cidr in cidrs):
@@ -124,9 +150,11 @@ def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) 
                     return ""
                 clients = (str(client) for client in network.clients if any(cidr.covers(client) for cidr in cidrs))
                 commands += [
-                    _change(_AUTHORIZE, group.id, rule.ports, client) for client in clients if client not in named
+                    _rule_command(_AUTHORIZE, group.id, rule.ports, client)
+                    for client in clients
+                    if client not in allowed_sources
                 ]
-                commands.append(_change(_REVOKE, group.id, rule.ports, name))
+                commands.append(_rule_command(_REVOKE, group.id, rule.ports, name))
     fix = aws(region, *dict.fromkeys(commands))
     caution = "  # this blocks clients that are not in the context"
     if network.hosts:
@@ -134,34 +162,43 @@ def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) 
     return fix and fix + caution
 
 
-def _change(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:
-    """Return the command about one rule; `source` is an address range, a prefix list or a security group."""
+def _rule_command(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:
+    """Return the EC2 command that adds or revokes one rule of a security group.
+
+    Args:
+        source: An address range, a prefix list or a security group.
+    """
     if "/" in source:
-        who = f"Ipv6Ranges=[{{CidrIpv6={source}}}]" if ":" in source else f"IpRanges=[{{CidrIp={source}}}]"
+        peer = f"Ipv6Ranges=[{{CidrIpv6={source}}}]" if ":" in source else f"IpRanges=[{{CidrIp={source}}}]"
     elif source.startswith("pl-"):
-        who = f"PrefixListIds=[{{PrefixListId={source}}}]"
+        peer = f"PrefixListIds=[{{PrefixListId={source}}}]"
     else:
-        who = f"UserIdGroupPairs=[{{GroupId={source}}}]"
-    rule = f"IpProtocol=tcp,FromPort={ports[0]},ToPort={ports[1]},{who}"
+        peer = f"UserIdGroupPairs=[{{GroupId={source}}}]"
+    rule = f"IpProtocol=tcp,FromPort={ports[0]},ToPort={ports[1]},{peer}"
     return f"ec2 {operation} --group-id {group_id} --ip-permissions '{rule}'"
 
 
-def _of_own_subnet(seen: Observation, facts: ClusterFacts) -> Observation:
-    """Adapt an observation to a shared VPC, whose owner alone changes routes and sees flow logs and endpoints."""
-    known = facts.subnets.value if isinstance(facts.subnets, Ok) else {}
-    owners = {known[name].owner for name in facts.cluster.subnets.values() if name in known} - {"", facts.account}
+def _excuse_in_shared_vpc(finding: Observation, facts: ClusterFacts) -> Observation:
+    """Return the finding, or make it not applicable if the cluster's subnets belong to another account.
+
+    In a shared VPC, only the owner can change routes and see flow logs and endpoints.
+    """
+    settings_by_subnet = facts.subnets.value if isinstance(facts.subnets, Ok) else {}
+    owners = {
+        settings_by_subnet[name].owner for name in facts.cluster.subnets.values() if name in settings_by_subnet
+    } - {"", facts.account}
     if owners:
-        return not_applicable(f"{facts.cluster.vpc_id} belongs to account {min(owners)}: {seen.says}")
-    return seen
+        return not_applicable(f"{facts.cluster.vpc_id} belongs to account {min(owners)}: {finding.says}")
+    return finding
 
 
-def flow_logs(logged: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
+def flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that flow logs cover the HSMs (NW-05)."""
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
     hsms = facts.cluster.hsms
-    without = [hsm for hsm in hsms if logged.isdisjoint((vpc, hsm.subnet_id, hsm.eni_id))]
-    if without:
+    unlogged_hsms = [hsm for hsm in hsms if logged_ids.isdisjoint((vpc, hsm.subnet_id, hsm.eni_id))]
+    if unlogged_hsms:
         bucket = f"flow-logs-{facts.account}-{vpc}"
         fix = aws(
             region,
@@ -169,31 +206,42 @@ def flow_logs(logged: frozenset[str], facts: ClusterFacts) -> Iterator[Observati
             f"ec2 create-flow-logs --resource-type VPC --resource-ids {vpc} --traffic-type ALL "
             f"--log-destination-type s3 --log-destination {arn('s3', region, '', bucket)}",
         )
-        says = f"no flow log of this account records connections to {len(without)} of {len(hsms)} HSMs"
-        yield _of_own_subnet(broken(says, vpc, fix), facts)
+        says = f"no flow log of this account records connections to {len(unlogged_hsms)} of {len(hsms)} HSMs"
+        yield _excuse_in_shared_vpc(broken(says, vpc, fix), facts)
     elif hsms:
         yield kept("a flow log covers every HSM")
 
 
-def api_endpoint(vpcs: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
-    """Check for an API endpoint (NW-06). Its group must admit HTTPS, or its private DNS would cut clients off."""
+def api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
+    """Check that the VPC has an endpoint for the CloudHSM API (NW-06).
+
+    The fix also creates a security group that admits HTTPS. Without it, the endpoint's private DNS name would cut
+    clients off from the API.
+    """
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
-    if vpc in vpcs:
+    if vpc in vpcs_with_endpoint:
         yield kept(f"{vpc} has an endpoint for cloudhsmv2")
         return
-    group = f"ec2 create-security-group --vpc-id {vpc} --group-name cloudhsm-api --description 'CloudHSM API'"
-    rest = aws(
+    create_group = f"ec2 create-security-group --vpc-id {vpc} --group-name cloudhsm-api --description 'CloudHSM API'"
+    create_endpoint = aws(
         region,
         "ec2 authorize-security-group-ingress --group-id $group --protocol tcp --port 443 --cidr $cidr",
         f"ec2 create-vpc-endpoint --vpc-endpoint-type Interface --vpc-id {vpc} --service-name "
         f"com.amazonaws.{region}.cloudhsmv2 --subnet-ids {' '.join(facts.cluster.subnets.values())} "
         "--security-group-ids $group --private-dns-enabled",
     )
-    cidr = aws(region, f"ec2 describe-vpcs --vpc-ids {vpc} --query 'Vpcs[0].CidrBlock' --output text")
-    fix = "cidr=$(" + cidr + ") && group=$(" + aws(region, f"{group} --query GroupId --output text") + ") && " + rest
+    read_cidr = aws(region, f"ec2 describe-vpcs --vpc-ids {vpc} --query 'Vpcs[0].CidrBlock' --output text")
+    fix = (
+        "cidr=$("
+        + read_cidr
+        + ") && group=$("
+        + aws(region, f"{create_group} --query GroupId --output text")
+        + ") && "
+        + create_endpoint
+    )
     says = f"this account has no endpoint with private DNS for cloudhsmv2 in {vpc}"
-    yield _of_own_subnet(broken(says, vpc, fix), facts)
+    yield _excuse_in_shared_vpc(broken(says, vpc, fix), facts)
 
 
 def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterator[Observation]:
@@ -201,13 +249,13 @@ def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterato
     for name in facts.cluster.subnets.values():
         if (subnet := known.get(name)) is None:
             yield unknown(f"{name} is not visible to this account", name)
-        elif subnet.free_addresses < _LEAST_FREE:
+        elif subnet.free_addresses < _MIN_FREE_ADDRESSES:
             fix = aws(facts.cluster.region, f"ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}")
             yield broken(f"free addresses in {name}: {subnet.free_addresses}", name, fix)
         elif subnet.gives_public_addresses:
             fix = aws(
                 facts.cluster.region, f"ec2 modify-subnet-attribute --subnet-id {name} --no-map-public-ip-on-launch"
             )
-            yield _of_own_subnet(broken(f"{name} gives new instances a public address", name, fix), facts)
+            yield _excuse_in_shared_vpc(broken(f"{name} gives new instances a public address", name, fix), facts)
         else:
             yield kept(f"{name} has {subnet.free_addresses:,} free addresses")

@@ -1,4 +1,9 @@
-"""What was observed about one rule: that it is broken, kept, unknown, waived, or does not apply."""
+"""The findings of the posture check: what a rule saw, and whether that passes.
+
+The function of a rule yields findings, which it makes with `broken`, `kept`, `unknown` and `not_applicable`. These are
+the words of the JSON answer, which also calls a finding an observation. People read "failed" for broken and "passed"
+for kept. A waiver is an entry in the configuration that accepts a finding until a date.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ from hsmctl.base.waiver import Waiver, longest_waiver
 
 
 class PostureOutcome(StrEnum):
-    """The result of a rule, the one that needs attention first."""
+    """The result of a finding or of a whole rule. The members are in order of urgency."""
 
     BROKEN = "broken"
     UNKNOWN = "unknown"
@@ -24,11 +29,11 @@ class PostureOutcome(StrEnum):
 
     @property
     def word(self) -> str:
-        """Return what it is called in texts for people."""
+        """Return the word for this outcome in texts for people."""
         return {"broken": "failed", "kept": "passed"}.get(self.value, self.value.replace("-", " "))
 
     def mark_for(self, severity: Severity) -> Mark:
-        """Return its sign; that of a failed rule says how severe the rule is."""
+        """Return the mark to print for this outcome. A failed rule gets the mark of its severity."""
         match self:
             case PostureOutcome.BROKEN:
                 return severity.mark
@@ -42,60 +47,67 @@ class PostureOutcome(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:
-    """One observation about a rule."""
+    """One finding of a rule, good or bad. A rule may have several, such as one for each user without MFA."""
 
     outcome: PostureOutcome
     says: str
+    """What was seen, as a sentence for people."""
     about: str = ""
-    """The HSM, user, role, backup or trail it is about; empty for the cluster or account itself."""
+    """The name of the HSM, user, role, backup or trail, which a waiver can match; empty for the whole cluster or
+    account."""
     fix: str = ""
-    """The next command, if the rule's own does not fit."""
+    """The next step. If it is empty and the finding is broken, the rule's general fix is shown."""
     grade: Grade | None = Grade.REPORTED
-    """How it is known; None if it is unknown."""
+    """Whether the finding is proved, reported or inferred; None if it is unknown or does not apply."""
     at: datetime | None = None
-    """Time of the data, if it is not current."""
+    """The time of the data, if they were not read just now."""
     mild: bool = False
-    """Whether it is less severe than the rule, such as a certificate that expires soon and not yet."""
+    """Whether the finding is less severe than its rule, such as a certificate that expires soon but is still valid."""
     waiver: str = ""
-    """The reason why it is accepted, and until when."""
+    """The reason and the end date of the waiver that accepts the finding; empty if there is none."""
 
 
 def broken(says: str, about: str = "", fix: str = "") -> Observation:
-    """Report that the rule is broken."""
+    """Return a finding that fails the rule."""
     return Observation(outcome=PostureOutcome.BROKEN, says=says, about=about, fix=fix)
 
 
 def kept(says: str) -> Observation:
-    """Report that the rule is kept; `says` is the evidence."""
+    """Return a finding that passes the rule; `says` is the evidence."""
     return Observation(outcome=PostureOutcome.KEPT, says=says)
 
 
 def unknown(says: str, about: str = "", fix: str = "") -> Observation:
-    """Report that it could not be found out."""
+    """Return a finding for something that could not be checked; `says` is the reason."""
     return Observation(outcome=PostureOutcome.UNKNOWN, says=says, about=about, fix=fix, grade=None)
 
 
 def not_applicable(says: str) -> Observation:
-    """Report that the rule does not apply."""
+    """Return a finding that the rule does not apply; `says` is the reason."""
     return Observation(outcome=PostureOutcome.NOT_APPLICABLE, says=says, grade=None)
 
 
-def or_kept(found: Iterable[Observation], says: str) -> Iterator[Observation]:
-    """Yield the observations; if there are none, the rule is kept."""
-    seen = tuple(found)
-    yield from seen or (kept(says),)
+def or_kept(findings: Iterable[Observation], says: str) -> Iterator[Observation]:
+    """Yield the findings, or else one that passes the rule, with `says` as its evidence."""
+    all_findings = tuple(findings)
+    yield from all_findings or (kept(says),)
 
 
 OPEN_OUTCOMES = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
+"""The outcomes that need attention, and that a waiver can accept."""
 
 
 def with_waiver(
-    observation: Observation, rule_id: str, scope_names: Sequence[str], waivers: Sequence[Waiver], now: datetime
+    finding: Observation, rule_id: str, scope_names: Sequence[str], waivers: Sequence[Waiver], now: datetime
 ) -> Observation:
-    """Return the observation as waived, if a waiver that has not expired covers it; an expired one is mentioned."""
-    waiver = longest_waiver(waivers, rule_id, [observation.about], scope_names)
-    if waiver is None or observation.outcome not in OPEN_OUTCOMES:
-        return observation
+    """Return the finding as waived if a valid waiver covers it, or with a remark if its waiver has expired.
+
+    Args:
+        scope_names: The names of the cluster or account, for waivers that apply to all of it.
+    """
+    waiver = longest_waiver(waivers, rule_id, [finding.about], scope_names)
+    if waiver is None or finding.outcome not in OPEN_OUTCOMES:
+        return finding
     if now.date() <= waiver.until:
-        return replace(observation, outcome=PostureOutcome.WAIVED, waiver=waiver.terms)
-    return replace(observation, says=f"{observation.says}; its waiver expired on {waiver.until:%Y-%m-%d}")
+        return replace(finding, outcome=PostureOutcome.WAIVED, waiver=waiver.terms)
+    return replace(finding, says=f"{finding.says}; its waiver expired on {waiver.until:%Y-%m-%d}")

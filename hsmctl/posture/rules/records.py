@@ -1,4 +1,8 @@
-"""What records and reports events in an AWS account: trails, alarms, event rules and log groups."""
+"""Data classes for the services that record and report events: trails, alarms, event rules and log groups.
+
+`io/records.py` fills them from AWS, and the posture rules about logs and alarms (LG) judge them. A field `unread` holds
+the reason why something is not known, and is empty if all was read.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +18,11 @@ class TrailBucket:
 
     name: str
     life_cycle: Sequence[Mapping[str, Any]] = ()
-    """Its rules, as S3 returns them."""
+    """The bucket's lifecycle rules, as S3 returns them."""
     unread: str = ""
-    """Why they are unknown."""
+    """Why the lifecycle rules could not be read."""
     is_foreign: bool = False
-    """Whether it is known to belong to another account."""
+    """Whether the bucket is known to belong to another account."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,36 +31,39 @@ class Trail:
 
     name: str
     owner: str
+    """The id of the account that owns the trail."""
     home_region: str
     bucket: TrailBucket
     is_logging: bool = False
     is_validated: bool = False
+    """Whether log file validation is enabled."""
     of_organization: bool = False
     prefix: str = ""
+    """The S3 key prefix of the log files."""
     selectors: Mapping[str, Any] = field(default_factory=dict)
     """The answer to GetEventSelectors."""
     kms_key: str = ""
     log_group: str = ""
-    """The ARN of the log group to which it delivers without error."""
+    """The ARN of the log group to which the trail delivers; empty if it has none, or delivery fails."""
     delivery_error: str = ""
     digest_error: str = ""
     active_at: datetime | None = None
-    """When it last delivered a file or was started."""
+    """When the trail last delivered a file or was started."""
     unread: str = ""
-    """Why its status or selectors are unknown."""
+    """Why the trail's status or selectors could not be read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recipient:
-    """What an alarm or an event rule notifies."""
+    """An action of an alarm or a target of an event rule, such as an SNS topic."""
 
     arn: str
     problem: str = ""
-    """Why it reaches nobody."""
+    """Why no person gets the notification, such as "does not exist"; empty if no problem is known."""
     unread: str = ""
-    """Why that is unknown."""
+    """Why it is unknown whether a person gets the notification."""
     owner: str = ""
-    """The account of a topic, if it is another one."""
+    """The account that owns the SNS topic, if that is another account."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,12 +74,13 @@ class MetricAlarm:
     metric: str
     dimensions: Mapping[str, str]
     recipients: tuple[Recipient, ...]
-    """Its enabled actions, and those of composite alarms that it triggers."""
+    """The alarm's enabled actions, and those of the composite alarms that it triggers."""
     statistic: str = "Maximum"
-    """Empty if it uses an expression or a percentile."""
+    """The statistic that is compared with the threshold; empty if the alarm uses an expression or a percentile."""
     operator: str = "GreaterThanOrEqualToThreshold"
     threshold: float = 1
     period: int = 300
+    """The length of one period in seconds."""
     datapoints: int = 1
     """How many periods must breach the threshold."""
     unit: str = ""
@@ -83,9 +91,9 @@ class AuditLogGroup:
     """The CloudWatch log group of a cluster."""
 
     hsm_ids: frozenset[str]
-    """The HSMs with a stream."""
+    """The HSMs that have a log stream in the group."""
     kept_days: int | None
-    """None if it is kept forever."""
+    """The retention period; None if the logs are kept forever."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,7 +102,8 @@ class EventWatch:
 
     name: str
     operations: frozenset[str]
+    """The API operations that the pattern matches, such as DeleteHsm."""
     recipients: tuple[Recipient, ...]
     """The rule's targets, or the actions of the alarms that one match of the filter triggers."""
     log_group: str = ""
-    """The name of a metric filter's log group."""
+    """The name of a metric filter's log group; empty for an EventBridge rule."""

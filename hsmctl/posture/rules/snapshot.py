@@ -1,6 +1,8 @@
-"""A snapshot of everything that matters for security, as objects with values, so that two of them can be compared.
+"""Converts the facts of the posture check to a snapshot, which `posture diff` later compares with another.
 
-It has no secrets, and no keys. What could not be read is listed, so that a missing object does not look deleted.
+A snapshot lists the objects that matter for security, such as HSMs, users and trails, each with its values as text. It
+has no secrets and no keys. It also lists what could not be read, so that a missing object does not look deleted.
+Snapshots are stored in files, so the names of kinds and values must not change.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, Evidenc
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 WATCHED = (*DESTRUCTIVE, *CHANGING, *OPENING, *SECRETS)
-"""The actions whose permission is part of a snapshot."""
+"""The IAM actions for which a snapshot records who may do them."""
 
 
 class ObjectKind(StrEnum):
@@ -46,18 +48,18 @@ class ObjectKind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotObject:
-    """One object."""
+    """One object in a snapshot, which is identified by its kind, name and scope."""
 
     kind: str
     name: str
     scope: str
-    """The cluster or account that it belongs to."""
+    """The id of the cluster or account that the object belongs to."""
     values: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnreadKind:
-    """Objects that could not be read."""
+    """A kind of objects that could not be read for one cluster or for the account, and the reason."""
 
     kind: str
     scope: str
@@ -76,50 +78,52 @@ class PostureSnapshot:
 
 
 def snapshot_of(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> PostureSnapshot:
-    """The snapshot of these facts."""
-    parts = [_Part(account.account, account, _OF_ACCOUNT)]
-    parts += [_Part(facts.cluster.cluster_id, facts, _OF_CLUSTERS) for facts in clusters]
+    """Return the snapshot of the facts about an account and its clusters."""
+    scopes = [_ScopeFacts(account.account, account, _ACCOUNT_SOURCES)]
+    scopes += [_ScopeFacts(facts.cluster.cluster_id, facts, _CLUSTER_SOURCES) for facts in clusters]
     return PostureSnapshot(
         account=account.account,
         region=account.region,
         at=account.at,
-        objects=tuple(each for part in parts for each in part.objects()),
-        unread=tuple(each for part in parts for each in part.unread()),
+        objects=tuple(item for scope in scopes for item in scope.objects()),
+        unread=tuple(unread_kind for scope in scopes for unread_kind in scope.unread()),
     )
 
 
-_Found = Iterator[tuple[ObjectKind, str, Mapping[str, object]]]
-"""Kind, name and values of objects."""
+_RawObjects = Iterator[tuple[ObjectKind, str, Mapping[str, object]]]
+"""The kind, name and values of each object, before the values are converted to text."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Source:
-    """A fact, the kinds of objects in it, and how to get them out."""
+    """The source of some kinds of objects in a snapshot."""
 
     fact: str
+    """The name of a field of `ClusterFacts` or `AccountFacts`."""
     kinds: Sequence[ObjectKind]
-    objects: Callable[[Any], _Found]
+    objects: Callable[[Any], _RawObjects]
+    """The function that gets the fact's value, and yields its objects."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
-    """The facts about one cluster or the account."""
+class _ScopeFacts:
+    """The facts about one cluster or the account, whose id is `scope`, and the sources to take from them."""
 
     scope: str
     facts: ClusterFacts | AccountFacts
     sources: Sequence[_Source]
 
     def objects(self) -> Iterator[SnapshotObject]:
-        """The objects of all facts that were read."""
+        """Yield the objects of all facts that were read."""
         for source in self.sources:
             fact = getattr(self.facts, source.fact)
             if not isinstance(fact, Failed):
                 for kind, name, values in source.objects(fact.value if isinstance(fact, Ok) else fact):
-                    shown = {word: _text(value) for word, value in values.items()}
-                    yield SnapshotObject(kind=kind.value, name=name, scope=self.scope, values=shown)
+                    texts = {value_name: _value_text(value) for value_name, value in values.items()}
+                    yield SnapshotObject(kind=kind.value, name=name, scope=self.scope, values=texts)
 
     def unread(self) -> Iterator[UnreadKind]:
-        """The kinds of objects that could not be read."""
+        """Yield the kinds of objects that could not be read, or only in part."""
         for source in self.sources:
             fact = getattr(self.facts, source.fact)
             if isinstance(fact, Failed):
@@ -127,12 +131,12 @@ class _Part:
             elif isinstance(fact, Ok) and isinstance(fact.value, CoverageReport):
                 yield from _unread_policies(fact.value.evidence, self.scope)
             elif isinstance(fact, Ok) and ObjectKind.TRAIL in source.kinds:
-                reasons = (each.unread for each in fact.value if each.unread)
+                reasons = (trail.unread for trail in fact.value if trail.unread)
                 yield from (UnreadKind(kind=ObjectKind.TRAIL.value, scope=self.scope, why=why) for why in reasons)
 
 
 def _unread_policies(evidence: ClusterEvidence, scope: str) -> Iterator[UnreadKind]:
-    """What the client host did not report."""
+    """Yield which of the users, quorum values and mTLS settings the client host did not report."""
     parts = {
         ObjectKind.USER: evidence.users,
         ObjectKind.APPROVALS: evidence.values,
@@ -142,8 +146,8 @@ def _unread_policies(evidence: ClusterEvidence, scope: str) -> Iterator[UnreadKi
         yield from (UnreadKind(kind=kind.value, scope=scope, why=why) for kind, read in parts.items() if read is None)
 
 
-def _cluster(cluster: Cluster) -> _Found:
-    known = {
+def _cluster_objects(cluster: Cluster) -> _RawObjects:
+    values = {
         "state": cluster.state,
         "name": cluster.name,
         "HSM type": cluster.hsm_type,
@@ -153,16 +157,16 @@ def _cluster(cluster: Cluster) -> _Found:
         "subnets": ", ".join(sorted(cluster.subnets.values())),
         **{f"tag {name}": value for name, value in cluster.tags.items() if name != "Name"},
     }
-    yield ObjectKind.CLUSTER, cluster.cluster_id, known
+    yield ObjectKind.CLUSTER, cluster.cluster_id, values
     for hsm in cluster.hsms:
         yield ObjectKind.HSM, hsm.hsm_id, {"state": hsm.state, "zone": hsm.zone, "type": hsm.hsm_type}
 
 
-def _policies(report: CoverageReport) -> _Found:
+def _policies(report: CoverageReport) -> _RawObjects:
     evidence = report.evidence
     for user in evidence.users or ():
-        known = {"role": user.role, "MFA": user.mfa or "off", "approver": user.quorum or "no", "locked": user.locked}
-        yield ObjectKind.USER, user.name, known
+        values = {"role": user.role, "MFA": user.mfa or "off", "approver": user.quorum or "no", "locked": user.locked}
+        yield ObjectKind.USER, user.name, values
     for service, value in (evidence.values or {}).items():
         yield ObjectKind.APPROVALS, service, {"needed": "HSMs disagree" if value is None else value}
     for anchor in evidence.anchors or ():
@@ -171,71 +175,71 @@ def _policies(report: CoverageReport) -> _Found:
         yield ObjectKind.MTLS, "enforcement", {"level": evidence.enforcement}
 
 
-def _backups(found: BackupSharing) -> _Found:
-    accounts = sorted({account for shared in found.accounts.values() for account in shared})
+def _backup_objects(sharing: BackupSharing) -> _RawObjects:
+    accounts = sorted({account for shared in sharing.accounts.values() for account in shared})
     yield ObjectKind.BACKUPS, "backups", {"shared with": ", ".join(accounts) or "nobody"}
-    for backup in found.marked:
+    for backup in sharing.marked:
         yield ObjectKind.BACKUP, backup.backup_id, {"state": backup.state, "never expires": backup.never_expires}
 
 
-def _network(found: NetworkAccess) -> _Found:
-    for group in found.snapshot.groups.values():
-        for word, permissions in (("in", group.ingress), ("out", group.egress)):
+def _network_objects(network: NetworkAccess) -> _RawObjects:
+    for group in network.snapshot.groups.values():
+        for direction, permissions in (("in", group.ingress), ("out", group.egress)):
             for permission in permissions:
-                yield from _network_rules(group.id, word, permission)
+                yield from _network_rules(group.id, direction, permission)
 
 
-def _network_rules(group_id: str, word: str, permission: Permission) -> _Found:
-    """One object for each address range and group of a rule, so that one more source is one change."""
+def _network_rules(group_id: str, direction: str, permission: Permission) -> _RawObjects:
+    """Yield an object for each address range and group of a rule, so that an added source is one change."""
     first, last = permission.ports
     ports = f"{first}" if first == last else f"{first}-{last}"
-    for other in (*map(str, permission.cidrs), *sorted(permission.group_ids)):
-        yield ObjectKind.NETWORK_RULE, f"{group_id} {word} {ports} {other}", {}
+    for peer in (*map(str, permission.cidrs), *sorted(permission.group_ids)):
+        yield ObjectKind.NETWORK_RULE, f"{group_id} {direction} {ports} {peer}", {}
 
 
-def _stores(stores: Sequence[KeyStore]) -> _Found:
+def _key_store_objects(stores: Sequence[KeyStore]) -> _RawObjects:
     for store in stores:
         yield ObjectKind.KEY_STORE, store.name, {"state": store.state, "error": store.error}
 
 
-def _alarms(alarms: Sequence[MetricAlarm]) -> _Found:
+def _alarm_objects(alarms: Sequence[MetricAlarm]) -> _RawObjects:
     for alarm in alarms:
         yield ObjectKind.ALARM, alarm.name, {"metric": alarm.metric, "notifies": bool(alarm.recipients)}
 
 
-def _principals(principals: Sequence[Principal]) -> _Found:
-    """Those who may do something that matters here; others come and go without consequence."""
+def _principal_objects(principals: Sequence[Principal]) -> _RawObjects:
+    """Yield the users and roles that may do a watched action. Changes to the others do not matter here."""
     for principal in principals:
         allowed = {action: access(principal, action) for action in WATCHED}
-        known = {action: _ACCESS[level] for action, level in allowed.items() if level is not Access.NO}
-        if known and principal.kind != "group":
-            yield ObjectKind.PRINCIPAL, principal.name, known
+        values = {action: _ACCESS_TEXTS[level] for action, level in allowed.items() if level is not Access.NO}
+        if values and principal.kind != "group":
+            yield ObjectKind.PRINCIPAL, principal.name, values
 
 
-def _trails(trails: Sequence[Trail]) -> _Found:
+def _trail_objects(trails: Sequence[Trail]) -> _RawObjects:
     for trail in trails:
-        known = {"records": trail.is_logging, "signed": trail.is_validated, "bucket": trail.bucket.name}
-        yield ObjectKind.TRAIL, trail.name, known
+        values = {"records": trail.is_logging, "signed": trail.is_validated, "bucket": trail.bucket.name}
+        yield ObjectKind.TRAIL, trail.name, values
 
 
-_ACCESS = {Access.YES: "allowed", Access.CONDITIONAL: "allowed under a condition"}
-_OF_ACCOUNT = (
-    _Source("principals", (ObjectKind.PRINCIPAL,), _principals),
-    _Source("trails", (ObjectKind.TRAIL,), _trails),
-    _Source("alarms", (ObjectKind.ALARM,), _alarms),
-    _Source("stores", (ObjectKind.KEY_STORE,), _stores),
+_ACCESS_TEXTS = {Access.YES: "allowed", Access.CONDITIONAL: "allowed under a condition"}
+_ACCOUNT_SOURCES = (
+    _Source("principals", (ObjectKind.PRINCIPAL,), _principal_objects),
+    _Source("trails", (ObjectKind.TRAIL,), _trail_objects),
+    _Source("alarms", (ObjectKind.ALARM,), _alarm_objects),
+    _Source("stores", (ObjectKind.KEY_STORE,), _key_store_objects),
 )
-_OF_CLUSTERS = (
-    _Source("cluster", (ObjectKind.CLUSTER, ObjectKind.HSM), _cluster),
+_CLUSTER_SOURCES = (
+    _Source("cluster", (ObjectKind.CLUSTER, ObjectKind.HSM), _cluster_objects),
     _Source("policies", (ObjectKind.USER, ObjectKind.APPROVALS, ObjectKind.MTLS), _policies),
-    _Source("sharing", (ObjectKind.BACKUPS, ObjectKind.BACKUP), _backups),
-    _Source("network", (ObjectKind.NETWORK_RULE,), _network),
+    _Source("sharing", (ObjectKind.BACKUPS, ObjectKind.BACKUP), _backup_objects),
+    _Source("network", (ObjectKind.NETWORK_RULE,), _network_objects),
 )
-FACTS = frozenset(source.fact for source in (*_OF_ACCOUNT, *_OF_CLUSTERS))
-"""The facts that a snapshot needs."""
+FACTS = frozenset(source.fact for source in (*_ACCOUNT_SOURCES, *_CLUSTER_SOURCES))
+"""The names of the facts that must be read for a snapshot."""
 
 
-def _text(value: object) -> str:
+def _value_text(value: object) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
     if value is None:

@@ -1,4 +1,8 @@
-"""The differences between two snapshots, worst first."""
+"""Compares two posture snapshots for `posture diff`, and gives each change a severity.
+
+A snapshot lists objects such as HSMs, users and trails, each with its values as text. An object is identified by its
+kind, its name and its scope, which is the id of its cluster or account.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ class ChangeWord(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotChange:
-    """One difference."""
+    """An object that was added, removed or changed between two snapshots."""
 
     word: ChangeWord
     severity: Severity
@@ -28,9 +32,9 @@ class SnapshotChange:
     name: str
     scope: str
     says: str
-    """The values, or the old and the new one."""
+    """The values of an added or removed object, or the old and new values of a changed one."""
     who: str = ""
-    """Who did it, according to the timeline; empty if unknown."""
+    """Who made the change, according to CloudTrail and the audit logs; empty if that is unknown."""
 
 
 _CRITICAL, _HIGH, _MEDIUM, _LOW = Severity
@@ -47,62 +51,65 @@ _SEVERITIES: Mapping[str, Mapping[ChangeWord, Severity]] = {
     ObjectKind.TRAIL: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _CRITICAL, ChangeWord.ADDED: _LOW},
     ObjectKind.ALARM: {ChangeWord.ADDED: _LOW},
 }
-"""By kind; everything else is medium."""
+"""The severity of a change, by the kind of object. Every change that is not listed is medium."""
 
 
 def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotChange, ...]:
-    """The changes, worst first. What one of the snapshots could not read has not changed for all that is known."""
-    order = list(Severity)
+    """Return the changes, worst first. Kinds of objects that either snapshot could not read are left out."""
+    severities = list(Severity)
     kinds = list(ObjectKind)
-    found = sorted(
-        _differences(old, new),
-        key=lambda each: (order.index(each.severity), kinds.index(ObjectKind(each.kind)), each.name),
+    changes = sorted(
+        _find_changes(old, new),
+        key=lambda change: (severities.index(change.severity), kinds.index(ObjectKind(change.kind)), change.name),
     )
-    return tuple(found)
+    return tuple(changes)
 
 
 def not_compared(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ...]:
-    """What one of the snapshots could not read."""
-    return tuple(dict.fromkeys(f"{each.kind} of {each.scope}: {each.why}" for each in (*old.unread, *new.unread)))
+    """Return a line for each kind of objects that either snapshot could not read, with the reason."""
+    return tuple(
+        dict.fromkeys(f"{unread.kind} of {unread.scope}: {unread.why}" for unread in (*old.unread, *new.unread))
+    )
 
 
 def with_authors(changes: tuple[SnapshotChange, ...], who: Mapping[str, str]) -> tuple[SnapshotChange, ...]:
-    """The changes with who made them; `who` is by the name of the object."""
-    return tuple(replace(each, who=who.get(each.name, "")) for each in changes)
+    """Return the changes with their authors; `who` has the author by the name of each object."""
+    return tuple(replace(change, who=who.get(change.name, "")) for change in changes)
 
 
-def _differences(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
-    unread = {(each.kind, each.scope) for each in (*old.unread, *new.unread)}
-    before = _by_name(old)
-    after = _by_name(new)
+def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
+    unread = {(unread_kind.kind, unread_kind.scope) for unread_kind in (*old.unread, *new.unread)}
+    before = _index_objects(old)
+    after = _index_objects(new)
     for key in dict.fromkeys((*before, *after)):
-        was = before.get(key)
-        now = after.get(key)
-        one = now or was
-        if one is None or (one.kind, one.scope) in unread:
+        old_item = before.get(key)
+        new_item = after.get(key)
+        latest = new_item or old_item
+        if latest is None or (latest.kind, latest.scope) in unread:
             continue
-        if was is None:
-            yield _change(ChangeWord.ADDED, one, values_text(one))
-        elif now is None:
-            yield _change(ChangeWord.REMOVED, one, values_text(one))
-        elif was.values != now.values:
-            yield _change(ChangeWord.CHANGED, one, _changed(was, now))
+        if old_item is None:
+            yield _make_change(ChangeWord.ADDED, latest, values_text(latest))
+        elif new_item is None:
+            yield _make_change(ChangeWord.REMOVED, latest, values_text(latest))
+        elif old_item.values != new_item.values:
+            yield _make_change(ChangeWord.CHANGED, latest, _describe_changed_values(old_item, new_item))
 
 
-def _by_name(snapshot: PostureSnapshot) -> Mapping[tuple[str, str, str], SnapshotObject]:
-    return {(each.kind, each.scope, each.name): each for each in snapshot.objects}
+def _index_objects(snapshot: PostureSnapshot) -> Mapping[tuple[str, str, str], SnapshotObject]:
+    return {(item.kind, item.scope, item.name): item for item in snapshot.objects}
 
 
-def _change(word: ChangeWord, one: SnapshotObject, says: str) -> SnapshotChange:
-    severity = _SEVERITIES.get(one.kind, {}).get(word, _MEDIUM)
-    return SnapshotChange(word=word, severity=severity, kind=one.kind, name=one.name, scope=one.scope, says=says)
+def _make_change(word: ChangeWord, item: SnapshotObject, says: str) -> SnapshotChange:
+    severity = _SEVERITIES.get(item.kind, {}).get(word, _MEDIUM)
+    return SnapshotChange(word=word, severity=severity, kind=item.kind, name=item.name, scope=item.scope, says=says)
 
 
-def values_text(one: SnapshotObject) -> str:
-    """The values of an object in one line."""
-    return ", ".join(f"{name} {value}" for name, value in one.values.items() if value)
+def values_text(item: SnapshotObject) -> str:
+    """Return the values of an object that are not empty, in one line."""
+    return ", ".join(f"{name} {value}" for name, value in item.values.items() if value)
 
 
-def _changed(was: SnapshotObject, now: SnapshotObject) -> str:
-    names = [name for name in {**was.values, **now.values} if was.values.get(name) != now.values.get(name)]
-    return ", ".join(f"{name}: {was.values.get(name) or 'none'} → {now.values.get(name) or 'none'}" for name in names)
+def _describe_changed_values(old: SnapshotObject, new: SnapshotObject) -> str:
+    """Return each value that differs, as `name: old → new`."""
+    names = [name for name in {**old.values, **new.values} if old.values.get(name) != new.values.get(name)]
+    return ", ".join(f"{name}: {old.values.get(name) or 'none'} → {new.values.get(name) or 'none'}" for name in names)

@@ -1,4 +1,9 @@
-"""Checks of the rules about CloudTrail's trails."""
+"""The posture rules about the account's CloudTrail trails (LG-01, LG-02, LG-03 and LG-10).
+
+Each decorator declares a rule. Its function gets the trails that cover the region and all facts of the account, and
+yields findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. One good trail is enough to pass a
+rule. `trail.unread` is the reason why a trail's status could not be read.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +20,11 @@ from hsmctl.posture.rules.log_rules import LEAST_KEPT, how_long
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.records import Trail
 
-_SILENT = timedelta(days=1)
-_SERVICE = {"Service": "cloudtrail.amazonaws.com"}
-_CHANGE = {"eventCategory": "Management", "readOnly": "false", "eventSource": "cloudhsm.amazonaws.com"}
-"""A change in CloudHSM, in the fields of advanced event selectors."""
+_MAX_SILENCE = timedelta(days=1)
+"""How long a trail may deliver nothing before it is unknown whether it works."""
+_CLOUDTRAIL_PRINCIPAL = {"Service": "cloudtrail.amazonaws.com"}
+_CHANGE_EVENT = {"eventCategory": "Management", "readOnly": "false", "eventSource": "cloudhsm.amazonaws.com"}
+"""The fields of an event that changes something in CloudHSM, as advanced event selectors name them."""
 _OPERATORS: Mapping[str, Callable[[str, str], bool]] = {
     "Equals": str.__eq__,
     "StartsWith": str.startswith,
@@ -27,58 +33,68 @@ _OPERATORS: Mapping[str, Callable[[str, str], bool]] = {
 
 
 def recording(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
-    """LG-01: one trail that delivers is enough."""
-    found = [_delivery(trail, facts) for trail in trails]
-    good = [each for each in found if each.outcome is PostureOutcome.KEPT]
-    unseen = [each for each in found if each.outcome is not PostureOutcome.BROKEN]
-    yield from good or unseen or found or (broken(f"no trail covers {facts.region}", fix=_new_trail(facts)),)
+    """Check that a trail records and delivers the changes in CloudHSM (LG-01)."""
+    findings = [_judge_delivery(trail, facts) for trail in trails]
+    passed = [finding for finding in findings if finding.outcome is PostureOutcome.KEPT]
+    undecided = [finding for finding in findings if finding.outcome is not PostureOutcome.BROKEN]
+    yield from (
+        passed
+        or undecided
+        or findings
+        or (broken(f"no trail covers {facts.region}", fix=_create_trail_commands(facts)),)
+    )
 
 
-def _delivery(trail: Trail, facts: AccountFacts) -> Observation:
-    foreign = trail.owner != facts.account
-    name = f"trail {trail.name}{f' of account {trail.owner}' if foreign else ''}"
-    word = shell_word(trail.name)
+def _judge_delivery(trail: Trail, facts: AccountFacts) -> Observation:
+    """Return whether one trail records changes in CloudHSM and delivers them, as a finding."""
+    is_foreign = trail.owner != facts.account
+    name = f"trail {trail.name}{f' of account {trail.owner}' if is_foreign else ''}"
+    quoted_name = shell_word(trail.name)
 
     def fix(command: str) -> str:
-        if foreign:
+        if is_foreign:
             return f"ask the owner of the trail, account {trail.owner}"
         return aws(trail.home_region, command)
 
-    if trail.unread and foreign:
+    if trail.unread and is_foreign:
         return not_applicable(f"{name} covers {facts.region}; its status cannot be read from this account")
     if trail.unread:
         return unknown(f"{name}: {trail.unread}", trail.name, Command("iam policy", "auditor", cluster=None))
     if not trail.is_logging:
-        return broken(f"{name} is not logging", trail.name, fix(f"cloudtrail start-logging --name {word}"))
-    if not _records_changes(trail):
-        command = f"cloudtrail put-event-selectors --trail-name {word} {_with_management(trail)}"
+        return broken(f"{name} is not logging", trail.name, fix(f"cloudtrail start-logging --name {quoted_name}"))
+    if not _selects_changes(trail):
+        command = f"cloudtrail put-event-selectors --trail-name {quoted_name} {_management_events_option(trail)}"
         return broken(f"{name} does not record changes in CloudHSM", trail.name, fix(command))
     if trail.delivery_error:
         says = f"{name} cannot deliver to bucket {trail.bucket.name}: {trail.delivery_error}"
         return broken(says, trail.name, fix(f"s3api get-bucket-policy --bucket {trail.bucket.name}"))
-    if trail.active_at and facts.at - trail.active_at > _SILENT:
+    if trail.active_at and facts.at - trail.active_at > _MAX_SILENCE:
         says = f"{name} has delivered nothing since {trail.active_at:%Y-%m-%d}"
-        return unknown(says, trail.name, fix(f"cloudtrail get-trail-status --name {word}"))
+        return unknown(says, trail.name, fix(f"cloudtrail get-trail-status --name {quoted_name}"))
     return kept(f"{name} records {facts.region}")
 
 
 def records(trail: Trail) -> bool:
-    """Whether the trail is known to be on, and to select changes in CloudHSM."""
-    return trail.is_logging and _records_changes(trail)
+    """Return whether the trail is known to be logging, and to select changes in CloudHSM."""
+    return trail.is_logging and _selects_changes(trail)
 
 
-def _records_changes(trail: Trail) -> bool:
-    """Without selectors a trail records all management events."""
+def _selects_changes(trail: Trail) -> bool:
+    """Return whether the trail's selectors include changes in CloudHSM. No selectors mean all management events."""
     plain, advanced = (trail.selectors.get(kind) or () for kind in ("EventSelectors", "AdvancedEventSelectors"))
     return (
         not (plain or advanced)
-        or any(each.get("IncludeManagementEvents", True) and each.get("ReadWriteType") != "ReadOnly" for each in plain)
-        or any(all(map(_selects, each["FieldSelectors"])) for each in advanced)
+        or any(
+            selector.get("IncludeManagementEvents", True) and selector.get("ReadWriteType") != "ReadOnly"
+            for selector in plain
+        )
+        or any(all(map(_field_matches, selector["FieldSelectors"])) for selector in advanced)
     )
 
 
-def _selects(selector: Mapping[str, Any]) -> bool:
-    if (value := _CHANGE.get(selector["Field"])) is None:
+def _field_matches(selector: Mapping[str, Any]) -> bool:
+    """Return whether a change in CloudHSM meets one field selector of an advanced event selector."""
+    if (value := _CHANGE_EVENT.get(selector["Field"])) is None:
         return False
     wanted, excluded = (
         [test(value, text) for name, test in _OPERATORS.items() for text in selector.get(f"{prefix}{name}", ())]
@@ -87,8 +103,11 @@ def _selects(selector: Mapping[str, Any]) -> bool:
     return any(wanted or [True]) and not any(excluded)
 
 
-def _with_management(trail: Trail) -> str:
-    """The option that adds management events; it replaces all selectors, so it repeats the others."""
+def _management_events_option(trail: Trail) -> str:
+    """Return the option of put-event-selectors that adds management events.
+
+    That command replaces all selectors, so the option repeats the existing ones.
+    """
     if advanced := trail.selectors.get("AdvancedEventSelectors"):
         added = {"FieldSelectors": [{"Field": "eventCategory", "Equals": ["Management"]}]}
         return f"--advanced-event-selectors {json_word([*advanced, added])}"
@@ -96,14 +115,15 @@ def _with_management(trail: Trail) -> str:
     return f"--event-selectors {json_word(plain)}"
 
 
-def _new_trail(facts: AccountFacts) -> str:
+def _create_trail_commands(facts: AccountFacts) -> str:
+    """Return the commands that create a bucket and a multi-region trail, and start logging."""
     name = f"cloudtrail-{facts.account}-{facts.region}"
     bucket = arn("s3", facts.region, "", name)
     trail = arn("cloudtrail", facts.region, facts.account, f"trail/{name}")
-    own = {"Principal": _SERVICE, "Condition": {"StringEquals": {"aws:SourceArn": trail}}}
+    from_this_trail = {"Principal": _CLOUDTRAIL_PRINCIPAL, "Condition": {"StringEquals": {"aws:SourceArn": trail}}}
     policy = policy_word(
-        {**own, "Action": "s3:GetBucketAcl", "Resource": bucket},
-        {**own, "Action": "s3:PutObject", "Resource": f"{bucket}/AWSLogs/{facts.account}/*"},
+        {**from_this_trail, "Action": "s3:GetBucketAcl", "Resource": bucket},
+        {**from_this_trail, "Action": "s3:PutObject", "Resource": f"{bucket}/AWSLogs/{facts.account}/*"},
     )
     return aws(
         facts.region,
@@ -116,104 +136,114 @@ def _new_trail(facts: AccountFacts) -> str:
 
 
 def validated(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
-    """LG-02."""
+    """Check that a trail has log file validation, and delivers its digest files (LG-02)."""
 
-    def judged(trail: Trail) -> Observation:
+    def judge_trail(trail: Trail) -> Observation:
         if not trail.is_validated:
-            fix = _update(trail, "--enable-log-file-validation")
+            fix = _update_trail_command(trail, "--enable-log-file-validation")
             return broken(f"log file validation is disabled for {trail.name}", trail.name, fix)
         if trail.digest_error:
             fix = aws(trail.home_region, f"s3api get-bucket-policy --bucket {trail.bucket.name}")
             return broken(f"{trail.name} cannot deliver its digest files: {trail.digest_error}", trail.name, fix)
         return kept(f"log file validation is enabled for {trail.name}")
 
-    return _of_recording_trails(trails, facts, judged)
+    return _judge_recording_trails(trails, facts, judge_trail)
 
 
 def trail_kept(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
-    """LG-03."""
+    """Check that CloudTrail's logs are kept for a year (LG-03)."""
 
-    def judged(trail: Trail) -> Observation:
+    def judge_trail(trail: Trail) -> Observation:
         bucket = trail.bucket
         if bucket.is_foreign and trail.owner == facts.account:
             return not_applicable(f"bucket {bucket.name} belongs to another account, which S3 does not identify")
         if bucket.unread:
             why = "" if trail.owner != facts.account else f": {bucket.unread}"
             return unknown(f"the lifecycle configuration of bucket {bucket.name} could not be read{why}", trail.name)
-        days = [_expiry(rule, facts.at) if _covers(rule, trail, facts) else None for rule in bucket.life_cycle]
-        least = min((each for each in days if each is not None), default=None)
-        if least is None or least >= LEAST_KEPT:
-            return kept(f"bucket {bucket.name} keeps files {how_long(least)}")
+        days_by_rule = [
+            _expiry_days(rule, facts.at) if _covers(rule, trail, facts) else None for rule in bucket.life_cycle
+        ]
+        shortest = min((days for days in days_by_rule if days is not None), default=None)
+        if shortest is None or shortest >= LEAST_KEPT:
+            return kept(f"bucket {bucket.name} keeps files {how_long(shortest)}")
         rules = [
-            rule if each is None or each >= LEAST_KEPT else {**rule, "Expiration": {"Days": 400}}
-            for rule, each in zip(bucket.life_cycle, days, strict=True)
+            rule if days is None or days >= LEAST_KEPT else {**rule, "Expiration": {"Days": 400}}
+            for rule, days in zip(bucket.life_cycle, days_by_rule, strict=True)
         ]
         put = f"s3api put-bucket-lifecycle-configuration --bucket {bucket.name} --lifecycle-configuration"
         fix = aws(trail.home_region, f"{put} {json_word({'Rules': rules})}")
-        return broken(f"bucket {bucket.name} deletes files after {least} days", trail.name, fix)
+        return broken(f"bucket {bucket.name} deletes files after {shortest} days", trail.name, fix)
 
-    return _of_recording_trails(trails, facts, judged)
+    return _judge_recording_trails(trails, facts, judge_trail)
 
 
 def _covers(rule: Mapping[str, Any], trail: Trail, facts: AccountFacts) -> bool:
-    """Whether a life cycle rule applies to the files of this account and region, which have no tags."""
-    given = rule.get("Filter") or rule
-    given = given.get("And") or given
-    prefix: str = given.get("Prefix", "")
+    """Return whether an S3 lifecycle rule applies to the log files of this account and region, which have no tags."""
+    rule_filter = rule.get("Filter") or rule
+    rule_filter = rule_filter.get("And") or rule_filter
+    prefix: str = rule_filter.get("Prefix", "")
     if trail.of_organization:
         prefix = re.sub(r"(?<=AWSLogs/)o-[a-z0-9]*/?", "", prefix)
     folder = f"{trail.prefix}/AWSLogs/{facts.account}/CloudTrail/{facts.region}/".lstrip("/")
-    tagged = given.get("Tag") or given.get("Tags")
+    tagged = rule_filter.get("Tag") or rule_filter.get("Tags")
     return rule.get("Status") == "Enabled" and not tagged and (folder.startswith(prefix) or prefix.startswith(folder))
 
 
-def _expiry(rule: Mapping[str, Any], now: datetime) -> int | None:
-    """The days after which a rule deletes a file of today."""
+def _expiry_days(rule: Mapping[str, Any], now: datetime) -> int | None:
+    """Return after how many days an S3 lifecycle rule deletes a file of today; None if it never does."""
     expiration = rule.get("Expiration", {})
     days: int | None = max(0, (expiration["Date"] - now).days) if "Date" in expiration else expiration.get("Days")
     return days
 
 
 def encrypted(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
-    """LG-10."""
+    """Check that a trail encrypts its log files with a KMS key (LG-10)."""
 
-    def judged(trail: Trail) -> Observation:
+    def judge_trail(trail: Trail) -> Observation:
         if trail.kms_key:
             return kept(f"the files of {trail.name} are encrypted with {trail.kms_key}")
         source = {"aws:SourceArn": arn("cloudtrail", trail.home_region, trail.owner, f"trail/{trail.name}")}
         actions = ["kms:GenerateDataKey*", "kms:Decrypt", "kms:DescribeKey"]
         policy = policy_word(
             {"Principal": {"AWS": trail.owner}, "Action": "kms:*", "Resource": "*"},
-            {"Principal": _SERVICE, "Action": actions, "Resource": "*", "Condition": {"StringEquals": source}},
+            {
+                "Principal": _CLOUDTRAIL_PRINCIPAL,
+                "Action": actions,
+                "Resource": "*",
+                "Condition": {"StringEquals": source},
+            },
         )
-        key = aws(trail.home_region, f"kms create-key --policy {policy} --query KeyMetadata.Arn --output text")
+        create_key = aws(trail.home_region, f"kms create-key --policy {policy} --query KeyMetadata.Arn --output text")
         fix = (
             "key=$("
-            + key
+            + create_key
             + ") && "
-            + _update(trail, "--kms-key-id $key")
+            + _update_trail_command(trail, "--kms-key-id $key")
             + "  # readers of the files then need kms:Decrypt"
         )
         return broken(f"{trail.name} has no KMS key", trail.name, fix)
 
-    return _of_recording_trails(trails, facts, judged)
+    return _judge_recording_trails(trails, facts, judge_trail)
 
 
-def _update(trail: Trail, option: str) -> str:
+def _update_trail_command(trail: Trail, option: str) -> str:
     return aws(trail.home_region, f"cloudtrail update-trail --name {shell_word(trail.name)} {option}")
 
 
-def _of_recording_trails(
+def _judge_recording_trails(
     trails: Sequence[Trail], facts: AccountFacts, judge: Callable[[Trail], Observation]
 ) -> Iterator[Observation]:
-    """One good trail is enough; without a trail, LG-01 says all there is to say."""
-    found = []
+    """Judge each trail that records and delivers, and yield only the good findings if there are any.
+
+    Without such a trail the rule does not apply, because LG-01 already reports that.
+    """
+    findings = []
     for trail in trails:
         if not trail.unread and (not records(trail) or trail.delivery_error):
             continue
-        seen = unknown(f"trail {trail.name}: {trail.unread}", trail.name) if trail.unread else judge(trail)
-        if trail.owner != facts.account and seen.outcome is not PostureOutcome.KEPT:
-            seen = not_applicable(f"trail {trail.name} belongs to account {trail.owner}: {seen.says}")
-        found.append(seen)
-    good = [each for each in found if each.outcome is PostureOutcome.KEPT]
-    yield from good or found or (not_applicable("no trail records this region"),)
+        finding = unknown(f"trail {trail.name}: {trail.unread}", trail.name) if trail.unread else judge(trail)
+        if trail.owner != facts.account and finding.outcome is not PostureOutcome.KEPT:
+            finding = not_applicable(f"trail {trail.name} belongs to account {trail.owner}: {finding.says}")
+        findings.append(finding)
+    passed = [finding for finding in findings if finding.outcome is PostureOutcome.KEPT]
+    yield from passed or findings or (not_applicable("no trail records this region"),)

@@ -1,4 +1,12 @@
-"""Checks of the rules about the users of a cluster, approvals and client certificates."""
+"""The posture rules about a cluster's HSM users and quorums (US), and about mutual TLS (CR-05).
+
+Each decorator declares a rule. Its function gets the fact `policies`, which is a client host's report on users, quorum
+values and trust anchors, and all facts of the cluster. It yields findings: `broken` (failed), `kept` (passed),
+`unknown` or `not_applicable`.
+
+An approver is an admin who has registered a key for quorum authentication. A bundle is the file in which a command
+collects their approvals, so a suggested command gets `--bundle` if a quorum applies to it.
+"""
 
 from __future__ import annotations
 
@@ -19,30 +27,38 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLe
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.user_findings import kms_user_repair
 
-_FIRST_TYPE = "hsm1.medium"
-_GUARDED = {QuorumTopic.QUORUM: "changes to quorum values", QuorumTopic.USER: "user changes"}
+_TYPE_WITHOUT_MTLS = "hsm1.medium"
+_REQUIRED_QUORUMS = {QuorumTopic.QUORUM: "changes to quorum values", QuorumTopic.USER: "user changes"}
+"""The services that should have a quorum, each with the words for what its quorum protects."""
 _ADVISED_QUORUM = 2
 
 
 def admins(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that two admins can log in (US-01)."""
     if report.evidence.users is None:
-        yield _unread(report)
+        yield _unread_finding(report)
         return
-    names = [user.name for user in _usable(report.evidence.users) if user.role == Role.ADMIN]
+    names = [user.name for user in _usable_users(report.evidence.users) if user.role == Role.ADMIN]
     says = f"{'only ' if len(names) == 1 else ''}{counted(len(names), 'admin')} can log in on every HSM"
     if len(names) > 1:
         yield kept(f"{says}: {', '.join(names)}")
     else:
-        yield broken(says, fix=_as_admin(_new_user(Role.ADMIN), report, facts, _user_bundle(report, "admin")))
+        yield broken(
+            says,
+            fix=_with_admin_options(_create_user_command(Role.ADMIN), report, facts, _user_bundle(report, "admin")),
+        )
 
 
-def _usable(users: Sequence[HsmUser]) -> list[HsmUser]:
+def _usable_users(users: Sequence[HsmUser]) -> list[HsmUser]:
+    """Return the users that exist on every HSM and are not locked."""
     return [user for user in users if user.locked == "false" and user.coverage == FULL]
 
 
-def _as_admin(command: Command, report: CoverageReport, facts: ClusterFacts, bundle: str) -> Command:
-    """Return the command with its file for approvals, if any, and with the admin's MFA key unless a setting has it."""
+def _with_admin_options(command: Command, report: CoverageReport, facts: ClusterFacts, bundle: str) -> Command:
+    """Return the command with the options that an admin needs to run it on this cluster.
+
+    These are `--bundle`, unless `bundle` is empty, and the admin's MFA key, unless the configuration names it.
+    """
     evidence = report.evidence
     options = {"--bundle": bundle}
     has_mfa = any(user.name == ADMIN_NAME and user.mfa for user in evidence.users or ())
@@ -51,143 +67,158 @@ def _as_admin(command: Command, report: CoverageReport, facts: ClusterFacts, bun
     return command.changed(cluster=evidence.cluster_id, options=options)
 
 
-def _bundle(report: CoverageReport, topic: QuorumTopic, about: str) -> str:
-    """Return the name of a file for approvals; empty if the service has no quorum."""
+def _bundle(report: CoverageReport, topic: QuorumTopic, change_name: str) -> str:
+    """Return a file name for the approvals of a change; empty if the service `topic` has no quorum."""
     if (report.evidence.values or {}).get(topic):
-        return f"approve-{about}.json"
+        return f"approve-{change_name}.json"
     return ""
 
 
-def _user_bundle(report: CoverageReport, about: str) -> str:
-    return _bundle(report, QuorumTopic.USER, about)
+def _user_bundle(report: CoverageReport, change_name: str) -> str:
+    return _bundle(report, QuorumTopic.USER, change_name)
 
 
-def _later_user_bundle(report: CoverageReport, about: str) -> str:
-    """Return the bundle for advice that is printed below that of US-02, which may switch the quorum on."""
+def _later_user_bundle(report: CoverageReport, change_name: str) -> str:
+    """Return the bundle for a fix that is printed below the fix of US-02, which may enable the quorum first."""
     if _can_have_quorum(report):
-        return f"approve-{about}.json"
-    return _user_bundle(report, about)
+        return f"approve-{change_name}.json"
+    return _user_bundle(report, change_name)
 
 
 def _can_have_quorum(report: CoverageReport) -> bool:
+    """Return whether there are enough approvers for the advised quorum, with one to spare."""
     return len(approvers(report.evidence.users or ())) > _ADVISED_QUORUM
 
 
-def _new_user(role: Role) -> Command:
+def _create_user_command(role: Role) -> Command:
     return Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": role})
 
 
-def _one_more_approver(report: CoverageReport, facts: ClusterFacts, wanted: int) -> str:
-    """Return the next step towards this many approvers: first enough admins, then their registrations."""
-    usable_admins = [user for user in _usable(report.evidence.users or ()) if user.role == Role.ADMIN]
+def _add_approver_command(report: CoverageReport, facts: ClusterFacts, wanted: int) -> str:
+    """Return the next step towards `wanted` approvers: first create enough admins, then register their keys."""
+    usable_admins = [user for user in _usable_users(report.evidence.users or ()) if user.role == Role.ADMIN]
     unregistered = [admin.name for admin in usable_admins if not admin.approves]
     if len(usable_admins) < wanted or not unregistered:
-        return _as_admin(_new_user(Role.ADMIN), report, facts, _user_bundle(report, "admin"))
+        return _with_admin_options(_create_user_command(Role.ADMIN), report, facts, _user_bundle(report, "admin"))
     return registration_command(unregistered[0])
 
 
-def _enrolment(user: HsmUser, report: CoverageReport, facts: ClusterFacts) -> str:
+def _enrol_mfa_command(user: HsmUser, report: CoverageReport, facts: ClusterFacts) -> str:
     """Return the command that enables MFA. It saves where the key is, which every later login of the admin needs."""
     command = Command(
         "user mfa enrol", user.name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE"), "--save": True}
     )
     caution = f"  # {user.name} can then log in only with this key"
-    return _as_admin(command, report, facts, _user_bundle(report, f"mfa-{user.name}")) + caution
+    return _with_admin_options(command, report, facts, _user_bundle(report, f"mfa-{user.name}")) + caution
 
 
 def quorum(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check the quorums (US-02). That of `quorum` comes first: the value of `user` may never exceed it."""
+    """Check that changes to users and to quorum values need approvals (US-02).
+
+    The service `quorum` is reported first, because the value of `user` may never exceed its value.
+    """
     values = report.evidence.values
     if values is None:
-        yield _unread(report)
+        yield _unread_finding(report)
         return
-    for topic, unguarded in _GUARDED.items():
+    for topic, changes in _REQUIRED_QUORUMS.items():
         value = values.get(topic)
         if topic in values and value is None:
             yield unknown(f"the quorum value for {topic} differs between HSMs", about=topic)
         elif value:
             yield kept(f"{topic}: {value} approvals")
         else:
-            yield broken(f"{unguarded} need no approval", about=topic, fix=_quorum_step(topic, report, facts))
+            yield broken(f"{changes} need no approval", about=topic, fix=_quorum_step(topic, report, facts))
 
 
 def _quorum_step(topic: QuorumTopic, report: CoverageReport, facts: ClusterFacts) -> str:
+    """Return the command that sets the quorum of a service, or that adds an approver if there are too few."""
     if not _can_have_quorum(report):
-        return _one_more_approver(report, facts, _ADVISED_QUORUM + 1)
+        return _add_approver_command(report, facts, _ADVISED_QUORUM + 1)
     command = Command("quorum set", topic, str(_ADVISED_QUORUM), cluster=SAME_CLUSTER)
     bundle = ""
     if topic is not QuorumTopic.QUORUM:  # the quorum of `quorum` is on by then
         bundle = f"approve-quorum-{topic}.json"
-    return _as_admin(command, report, facts, bundle) + "  # no admin can then make such a change alone"
+    return _with_admin_options(command, report, facts, bundle) + "  # no admin can then make such a change alone"
 
 
 def spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """US-03."""
+    """Check that there are more approvers than the largest quorum value (US-03)."""
     users, values = report.evidence.users, report.evidence.values
     if users is None or values is None:
-        yield _unread(report)
+        yield _unread_finding(report)
         return
-    needed, able = largest(values), approvers(_usable(users))
+    needed, usable_approvers = largest(values), approvers(_usable_users(users))
     if disputed(values):
         yield unknown(f"the quorum value for {', '.join(disputed(values))} differs between HSMs")
     elif not needed:
         yield not_applicable("no change needs approvals")
-    elif len(able) > needed:
-        yield kept(f"{len(able)} approvers for a quorum of {needed}: {', '.join(able)}")
+    elif len(usable_approvers) > needed:
+        yield kept(f"{len(usable_approvers)} approvers for a quorum of {needed}: {', '.join(usable_approvers)}")
     else:
-        says = f"there are {len(able)} approvers for a quorum of {needed}"
-        yield broken(says, fix=_one_more_approver(report, facts, needed + 1))
+        says = f"there are {len(usable_approvers)} approvers for a quorum of {needed}"
+        yield broken(says, fix=_add_approver_command(report, facts, needed + 1))
 
 
 def second_factor(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """US-04."""
+    """Check that every admin has MFA on every HSM (US-04)."""
     if report.evidence.users is None:
-        return iter((_unread(report),))
-    found = [user for user in report.evidence.users if user.role == Role.ADMIN]
-    if not found:
+        return iter((_unread_finding(report),))
+    admin_users = [user for user in report.evidence.users if user.role == Role.ADMIN]
+    if not admin_users:
         return iter((not_applicable("no admin is activated"),))
-    without = (
+    findings = (
         broken(
             f'admin "{user.name}" has no MFA{" on some HSMs" if user.mfa else ""}',
             about=user.name,
-            fix=_enrolment(user, report, facts),
+            fix=_enrol_mfa_command(user, report, facts),
         )
-        for user in sorted(found, key=lambda each: each.name == ADMIN_NAME)  # who runs the commands comes last
+        for user in sorted(
+            admin_users, key=lambda admin: admin.name == ADMIN_NAME
+        )  # the admin who runs the fixes is last
         if user.mfa != ENABLED
     )
-    return or_kept(without, f"all {len(found)} admins have MFA")
+    return or_kept(findings, f"all {len(admin_users)} admins have MFA")
 
 
 def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """US-05."""
+    """Check that no user is locked on any HSM (US-05)."""
     if report.evidence.users is None:
-        return iter((_unread(report),))
-    told = {each.name: each.sentence for each in report.findings if each.kind is EvidenceKind.USER}
-    found = (
+        return iter((_unread_finding(report),))
+    sentence_by_user = {
+        finding.name: finding.sentence for finding in report.findings if finding.kind is EvidenceKind.USER
+    }
+    locked_findings = (
         broken(
-            told[user.name] if user.locked != "true" and user.name in told else f"user {user.name} is locked",
+            sentence_by_user[user.name]
+            if user.locked != "true" and user.name in sentence_by_user
+            else f"user {user.name} is locked",
             about=user.name,
-            fix=_as_admin(
+            fix=_with_admin_options(
                 _unlock_command(user, facts), report, facts, _later_user_bundle(report, f"unlock-{user.name}")
             ),
         )
         for user in report.evidence.users
         if user.locked == "inconsistent" or Trouble.LOCKED in user.troubles
     )
-    unseen = (user.name for user in report.evidence.users if user.locked == "unknown")
-    doubts = (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unseen)
+    unreported_names = (user.name for user in report.evidence.users if user.locked == "unknown")
+    unknown_findings = (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unreported_names)
     users_in_use = [user for user in report.evidence.users if not user.is_retired]
-    return or_kept((*found, *doubts), f"none of {len(users_in_use)} users is locked")
+    return or_kept((*locked_findings, *unknown_findings), f"none of {len(users_in_use)} users is locked")
 
 
 def _unlock_command(user: HsmUser, facts: ClusterFacts) -> Command:
-    """Return the command that unlocks a user; KMS must get the new password of its own."""
+    """Return the command that unlocks a user.
+
+    If that is the user of KMS, the key store must get the new password too.
+    """
     if user.name == KMS_USER and _may_have_key_store(facts):
         return kms_user_repair(facts.cluster.cluster_id)
     return Command("user unlock", user.name, cluster=SAME_CLUSTER)
 
 
 def _may_have_key_store(facts: ClusterFacts) -> bool:
+    """Return whether a KMS key store uses the cluster, or the key stores could not be read."""
     status_facts = facts.status.value.facts if isinstance(facts.status, Ok) else None
     if status_facts is None or not isinstance(status_facts.stores, Ok):
         return True
@@ -195,15 +226,15 @@ def _may_have_key_store(facts: ClusterFacts) -> bool:
 
 
 def crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """US-06."""
+    """Check that there is more than one crypto user, not counting the user of KMS (US-06)."""
     if report.evidence.users is None:
-        yield _unread(report)
+        yield _unread_finding(report)
         return
     names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != KMS_USER]
     if len(names) == 1:
         # Without its password, no check could list the new user's keys.
-        create = _new_user(Role.CRYPTO_USER).changed(options={"--sink": PASSWORD_SOURCE, "--save": True})
-        fix = _as_admin(create, report, facts, _later_user_bundle(report, "crypto-user"))
+        create = _create_user_command(Role.CRYPTO_USER).changed(options={"--sink": PASSWORD_SOURCE, "--save": True})
+        fix = _with_admin_options(create, report, facts, _later_user_bundle(report, "crypto-user"))
         yield broken(f"{names[0]} is the only crypto user", fix=fix)
     else:
         yield kept(f"{len(names)} crypto users") if names else not_applicable("there is no crypto user")
@@ -214,18 +245,18 @@ def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
     commands: list[str] = []
     if not report.evidence.anchors:
         register = Command("mtls register", Blank("CA_FILE"), cluster=SAME_CLUSTER)
-        commands.append(_as_admin(register, report, facts, _bundle(report, QuorumTopic.CLUSTER, "anchor")))
+        commands.append(_with_admin_options(register, report, facts, _bundle(report, QuorumTopic.CLUSTER, "anchor")))
         commands += map(certificate_command, facts.client_hosts)
     enforce = Command("mtls enforce", cluster=SAME_CLUSTER)
-    commands.append(_as_admin(enforce, report, facts, _bundle(report, QuorumTopic.CLUSTER, "mtls")))
+    commands.append(_with_admin_options(enforce, report, facts, _bundle(report, QuorumTopic.CLUSTER, "mtls")))
     return joined(" && ", commands) + "  # hosts without a certificate, and KMS, can then no longer connect"
 
 
 def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that mutual TLS is enforced (CR-05)."""
     evidence = report.evidence
-    if facts.cluster.hsm_type == _FIRST_TYPE:
-        yield not_applicable(f"{_FIRST_TYPE} has no mTLS")
+    if facts.cluster.hsm_type == _TYPE_WITHOUT_MTLS:
+        yield not_applicable(f"{_TYPE_WITHOUT_MTLS} has no mTLS")
     elif evidence.enforcement == MtlsEnforcement.CLUSTER:
         yield kept(f"every connection needs a certificate; {len(evidence.anchors or ())} trust anchors")
     elif _has_key_store(facts):
@@ -243,14 +274,16 @@ def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator
 
 
 def _has_key_store(facts: ClusterFacts) -> bool:
-    findings = facts.status.value.findings if isinstance(facts.status, Ok) else ()
+    """Return whether `status` has seen a KMS key store that uses the cluster."""
+    problems = facts.status.value.findings if isinstance(facts.status, Ok) else ()
     return any(
-        each.topic is StatusTopic.KMS and each.about and each.severity is not StatusSeverity.UNKNOWN
-        for each in findings
+        problem.topic is StatusTopic.KMS and problem.about and problem.severity is not StatusSeverity.UNKNOWN
+        for problem in problems
     )
 
 
-def _unread(report: CoverageReport) -> Observation:
+def _unread_finding(report: CoverageReport) -> Observation:
+    """Return the finding for a report that lacks the users or the quorum values."""
     why = report.evidence.failures.get(EvidenceLevel.HOST, "no answer")
     return unknown(
         f"users and approvals can only be read through a client host: {why}",
