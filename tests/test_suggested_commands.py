@@ -21,6 +21,7 @@ STATUS = Command("status", cluster=None)
         'hint = "hsmctl config set user ops"',
         "hint = f\"run {Command('status', cluster=None)}\"",
         'hint = ", ".join(Command("user repair", user, cluster=None) for user in users)',
+        '@cluster_rule("AV-01", fix="hsmctl status")\ndef check(): ...',
     ],
 )
 def test_source_that_loses_the_context_is_refused(source):

@@ -29,9 +29,16 @@ from hsmctl.net.rules.exposure import AccessFound, AccessSource, AccessSourceKin
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.event_pattern import DELETIONS
-from hsmctl.posture.rules.facts import AccountFacts, BackupCopies, BackupSharing, ClusterFacts, NetworkAccess
+from hsmctl.posture.rules.facts import (
+    KEY_COVERAGE,
+    AccountFacts,
+    BackupCopies,
+    BackupSharing,
+    ClusterFacts,
+    NetworkAccess,
+)
 from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser
-from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, judge_account, judge_cluster
+from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, declared_rules, judge_account, judge_cluster
 from hsmctl.posture.rules.observation import PostureOutcome
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, Recipient, TrailBucket
 from hsmctl.posture.rules.snapshot import snapshot_of
@@ -282,6 +289,16 @@ def test_every_rule_is_judged_and_good_facts_keep_all() -> None:
     assert set(found) == set(EVERY_RULE)
     open_ = outcomes(found, PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
     assert open_ == set(), [found[name].observations for name in open_]
+
+
+def test_no_two_rules_have_the_same_id() -> None:
+    assert [rule.rule_id for rule in declared_rules()] == list(EVERY_RULE)
+
+
+def test_every_rule_needs_facts_that_exist() -> None:
+    for rule in EVERY_RULE.values():
+        facts = AccountFacts if rule.is_about_account else ClusterFacts
+        assert {rule.needs, *rule.also_needs} <= {KEY_COVERAGE, *(fact.name for fact in fields(facts))}, rule.rule_id
 
 
 def key(name, *attributes, **changes):

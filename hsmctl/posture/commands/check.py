@@ -48,7 +48,7 @@ def document(report: PostureReport) -> PostureShown:
     counts = {str(outcome): sum(row.outcome == outcome for row in rows) for outcome in PostureOutcome}
     return PostureShown(
         says=_summary(rows, counts),
-        exit=_exit(rows, counts),
+        exit=_exit_code(rows, counts),
         account=report.account,
         region=report.region,
         at=report.at,
@@ -59,7 +59,7 @@ def document(report: PostureReport) -> PostureShown:
     )
 
 
-def _exit(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> ExitCode:
+def _exit_code(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> ExitCode:
     """Return the exit code: NO if a failed rule is medium or worse, PARTIAL if something is unknown."""
     if any(row.outcome == PostureOutcome.BROKEN and row.severity != Severity.LOW for row in rows):
         return ExitCode.NO

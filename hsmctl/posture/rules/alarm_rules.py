@@ -15,12 +15,14 @@ from dataclasses import dataclass, replace
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import some
 from hsmctl.posture.rules.aws_commands import arn, aws, json_word, policy_word
 from hsmctl.posture.rules.event_pattern import DELETIONS
 from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.records import EventWatch, MetricAlarm, Recipient, Trail
+from hsmctl.posture.rules.rule import account_rule, cluster_rule
 from hsmctl.posture.rules.trail_rules import records
 from hsmctl.token.rules.hsm_limits import SESSIONS, limits
 
@@ -48,12 +50,28 @@ class _Metric:
     """Whether all HSMs have the same value, so that an alarm on one HSM is enough."""
 
 
-def health_alarm(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "LG-06",
+    Severity.HIGH,
+    says="an alarm should report an unhealthy HSM",
+    why="nobody notices the loss of an HSM until the last one fails",
+    basis="CloudHSM user guide, CloudWatch metrics; NIST SP 800-53 SI-4(5)",
+    needs="alarms",
+)
+def check_health_alarm(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that an alarm reports any unhealthy HSM (LG-06)."""
     yield _judge_metric(_Metric("HsmUnhealthy", 0, 1, 1), alarms, facts)
 
 
-def capacity_alarms(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "LG-07",
+    Severity.MEDIUM,
+    says="alarms should monitor the numbers of keys, sessions and users",
+    why="a limit is noticed only when requests fail",
+    basis="CloudHSM user guide, best practices for monitoring",
+    needs="alarms",
+)
+def check_capacity_alarms(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that alarms fire before the limit of keys, sessions or users is reached (LG-07)."""
     hsm_limits = limits(facts.cluster.hsm_type)
     metrics = (
@@ -182,7 +200,16 @@ def _new_topic(name: str, region: str, account: str) -> tuple[str, list[str]]:
     return topic, [f"sns create-topic --name {name}", subscribe]
 
 
-def deletions_watched(watches: Sequence[EventWatch], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "LG-08",
+    Severity.MEDIUM,
+    says="deleting a cluster, HSM or backup should trigger a notification",
+    why="a deleted backup can be restored for 7 days only",
+    basis="NIST SP 800-53 AU-6(1), SI-4(5)",
+    needs="watches",
+    also_needs=("trails",),
+)
+def check_deletion_alerts(watches: Sequence[EventWatch], facts: AccountFacts) -> Iterator[Observation]:
     """Check that deleting a cluster, HSM or backup sends a notification (LG-08).
 
     Both EventBridge rules and metric filters get their events from a trail, so a trail must be recording too.

@@ -10,13 +10,18 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.command import Command
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
+from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.backup import awaits_first_backup
 from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.posture.rules.facts import BackupCopies, BackupSharing, ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.rule import cluster_rule
+from hsmctl.posture.rules.status_findings import findings_from_status
+from hsmctl.status.rules.problem import StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
 
 LEAST_RETENTION = 90
 """The shortest retention period that passes, in days. It is also CloudHSM's default."""
@@ -26,7 +31,32 @@ _LONGEST_RETENTION = timedelta(days=379)
 """The longest retention period that CloudHSM allows."""
 
 
-def retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "BK-01",
+    Severity.HIGH,
+    says="there should be a backup from the last 26 hours",
+    why="keys that are newer than the backup are lost with the cluster",
+    fix=Command("hsm add", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, backups; NIST SP 800-53 CP-9",
+    needs="status",
+)
+def check_recent_backup(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+    """Check that AWS has taken a backup recently (BK-01)."""
+    return findings_from_status(
+        status, StatusTopic.BACKUP, default=not_applicable("AWS takes no backups while the cluster is in this state")
+    )
+
+
+@cluster_rule(
+    "BK-02",
+    Severity.MEDIUM,
+    says="backups should be kept for at least 90 days",
+    why="a loss that is noticed late cannot be undone",
+    fix=Command("cluster modify", cluster=SAME_CLUSTER, options={"--retention": "90"}),
+    basis="CloudHSM user guide, backup retention; PCI DSS 3.7",
+    needs="cluster",
+)
+def check_retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     """Check that backups are kept for at least 90 days (BK-02)."""
     days = cluster.backup_retention_days
     if days is None:
@@ -37,27 +67,39 @@ def retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
         yield kept(f"backups are kept for {days} days")
 
 
-def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "BK-03",
+    Severity.HIGH,
+    says="another region should have a copy of a backup from the last 30 days",
+    why="losing the region means losing all keys",
+    fix=Command("backup list", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, copying backups; NIST SP 800-53 CP-9(3)",
+    needs="copies",
+    also_needs=("backups",),
+)
+def check_recent_copy(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that another region has a recent copy of a backup that has not failed a restore test (BK-03)."""
-    cluster_copies = sorted(_copies_of(found, facts.cluster), key=lambda copy: copy.created or facts.at, reverse=True)
-    newest = next((copy for copy in cluster_copies if copy not in found.failed), None)
+    cluster_copies = sorted(
+        _copies_of(elsewhere, facts.cluster), key=lambda copy: copy.created or facts.at, reverse=True
+    )
+    newest = next((copy for copy in cluster_copies if copy not in elsewhere.failed), None)
     if newest is not None and newest.created is not None and facts.at - newest.created <= OLDEST_COPY:
         yield kept(f"{newest.backup_id} is a copy of a backup from {newest.created:%Y-%m-%d}")
     elif isinstance(facts.backups, Ok) and awaits_first_backup(facts.cluster, facts.backups.value, facts.at):
         yield not_applicable("the cluster was just restored, and has no backup of its own to copy yet")
-    elif found.unread:
-        yield _unread_regions_finding(found)
-    elif found.denied and not found.regions:
+    elif elsewhere.unread:
+        yield _unread_regions_finding(elsewhere)
+    elif elsewhere.denied and not elsewhere.regions:
         yield not_applicable("the organization's service control policies deny all other regions")
-    elif cluster_copies and cluster_copies[0] in found.failed:
+    elif cluster_copies and cluster_copies[0] in elsewhere.failed:
         says = f"the newest copy, {cluster_copies[0].backup_id}, is of a backup that failed a restore test"
-        yield broken(says, fix=_copy_command(found, cluster_copies[0], facts))
+        yield broken(says, fix=_copy_command(elsewhere, cluster_copies[0], facts))
     else:
         says = (
             f"the newest copy is of a backup from {newest.created:%Y-%m-%d}" if newest else "no other region has a copy"
         )
-        yield broken(says, fix=_copy_command(found, newest, facts))
-    yield from _denied_regions_findings(found)
+        yield broken(says, fix=_copy_command(elsewhere, newest, facts))
+    yield from _denied_regions_findings(elsewhere)
 
 
 def _copy_command(elsewhere: BackupCopies, last_copy: Backup | None, facts: ClusterFacts) -> str:
@@ -75,12 +117,20 @@ def _copy_command(elsewhere: BackupCopies, last_copy: Backup | None, facts: Clus
             "backup copy",
             ready[0].backup_id,
             cluster=None,
-            options={"--to": (last_copy and _region(last_copy)) or region},
+            options={"--to": (last_copy and _region_of(last_copy)) or region},
         )
     return ""
 
 
-def sharing(shares: BackupSharing, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "BK-04",
+    Severity.HIGH,
+    says="backups should not be shared with other accounts",
+    why="that account can create a cluster with all keys and users",
+    basis="CloudHSM user guide, sharing backups; NIST SP 800-53 AC-3",
+    needs="sharing",
+)
+def check_sharing(shares: BackupSharing, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that no backup is shared with another account (BK-04)."""
     region = facts.cluster.region
 
@@ -99,7 +149,15 @@ def sharing(shares: BackupSharing, facts: ClusterFacts) -> Iterator[Observation]
     return or_kept(shared, f"{counted(len(shares.accounts), 'backup')} in {region}, none shared with another account")
 
 
-def deleted_early(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "BK-05",
+    Severity.HIGH,
+    says="backups should not be deleted before their retention period ends",
+    why="after 7 days it cannot be restored",
+    basis="CloudHSM user guide, backups; NIST SP 800-53 CP-9",
+    needs="backups",
+)
+def check_early_deletions(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that no backup was deleted before its retention period ended (BK-05)."""
     findings = (
         broken(
@@ -112,7 +170,15 @@ def deleted_early(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Ob
     return or_kept(findings, "no backup within the retention period is pending deletion")
 
 
-def retained(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "BK-06",
+    Severity.LOW,
+    says="at least one backup should never expire",
+    why="a key that was deleted before the retention period cannot be recovered",
+    basis="CloudHSM user guide, backup retention",
+    needs="backups",
+)
+def check_permanent_backup(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that at least one backup never expires (BK-06)."""
     ready = newest_first(backups, facts.cluster, BackupState.READY)
     if permanent_ids := [backup.backup_id for backup in ready if backup.never_expires]:
@@ -123,13 +189,21 @@ def retained(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observa
         yield not_applicable("there are no backups")
 
 
-def old_copies(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "BK-07",
+    Severity.LOW,
+    says="copies in other regions should not be older than the longest retention period",
+    why="copies never expire, and still contain keys that were deleted",
+    basis="NIST SP 800-57 part 1, 8.3.4",
+    needs="copies",
+)
+def check_old_copies(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that no copy in another region is very old (BK-07). The retention period does not apply to copies."""
     cluster_copies = _copies_of(elsewhere, facts.cluster)
     old = [copy for copy in cluster_copies if copy.created and facts.at - copy.created > _LONGEST_RETENTION]
     for copy in old:
-        fix = Command("backup list", cluster=None, options={"--region": _region(copy)})
-        yield broken(f"{copy.backup_id} in {_region(copy)} is from {copy.created:%Y-%m-%d}", copy.backup_id, fix)
+        fix = Command("backup list", cluster=None, options={"--region": _region_of(copy)})
+        yield broken(f"{copy.backup_id} in {_region_of(copy)} is from {copy.created:%Y-%m-%d}", copy.backup_id, fix)
     if elsewhere.unread:
         yield _unread_regions_finding(elsewhere)
     elif not old:
@@ -162,7 +236,7 @@ def _copies_of(elsewhere: BackupCopies, cluster: Cluster) -> list[Backup]:
     return [copy for copy in ready if copy.source_cluster == cluster.cluster_id]
 
 
-def _region(backup: Backup) -> str:
+def _region_of(backup: Backup) -> str:
     return "".join(backup.arn.split(":")[3:4])
 
 

@@ -1,31 +1,33 @@
 """The posture rules about a cluster's availability (AV), and about its certificates and compliance (CR).
 
 Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
-findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. What `status`, `sync check` and `client
-check` have already judged is converted to findings, and not judged again.
+findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. Whatever `status`, `sync check` and
+`client check` have already judged is converted to findings, and not judged again.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.command import Blank, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.findings import FindingLevel
-from hsmctl.base.settings.hints import add_waiver
+from hsmctl.base.findings import FindingLevel, Severity
+from hsmctl.base.settings.hints import SET_CUSTOMER_CA, add_waiver
 from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.cluster.rules.intended_size import REDUNDANT
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
-from hsmctl.posture.rules.facts import ClusterFacts
+from hsmctl.posture.rules.facts import KEY_COVERAGE, ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.rule import cluster_rule
+from hsmctl.posture.rules.status_findings import findings_from_status
 from hsmctl.state.rules.observation import RECENT, UNATTRIBUTED_KEYS
-from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Problem, Remedy, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -38,51 +40,78 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.observed import is_kept, subject_of, subjects_seen
 
-_OUTCOMES = {
-    StatusSeverity.CRITICAL: PostureOutcome.BROKEN,
-    StatusSeverity.WARNING: PostureOutcome.BROKEN,
-    StatusSeverity.UNKNOWN: PostureOutcome.UNKNOWN,
-    StatusSeverity.PENDING: PostureOutcome.UNKNOWN,
-    StatusSeverity.OK: PostureOutcome.KEPT,
-}
 FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical since 2026-01-04"}
 """The FIPS certificate of each HSM type whose certificate is no longer current."""
 _CURRENT_FIPS_CERTIFICATE = "FIPS 140-3 certificate #4703"
 
 
-def _outcome(finding: Problem) -> PostureOutcome:
-    """Map a problem to an outcome. A new HSM stays unknown, or the rule would pass on the other HSMs' word."""
-    is_just_restored = finding.topic is StatusTopic.BACKUP and finding.severity is StatusSeverity.PENDING
-    if finding.cause is Cause.PARKED or (is_just_restored and finding.cause is Cause.MISSING):
-        return PostureOutcome.NOT_APPLICABLE
-    return _OUTCOMES[finding.severity]
+@cluster_rule(
+    "AV-01",
+    Severity.CRITICAL,
+    says="the cluster and all its HSMs should be healthy",
+    why="fewer HSMs carry the load, and keys have fewer copies",
+    fix=Command("status", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, best practices for cluster management",
+    needs="status",
+)
+def check_health(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+    """Check that `status` reports no problem with the state of the cluster or of an HSM (AV-01)."""
+    return findings_from_status(
+        status, StatusTopic.STATE, StatusTopic.HSM, default=kept("the cluster is in a normal state")
+    )
 
 
-def from_status(
-    *topics: StatusTopic, quiet: Observation
-) -> Callable[[ClusterStatus, ClusterFacts], Iterator[Observation]]:
-    """Return a check that takes over what `status` found about these topics; `quiet` is what no finding means."""
+@cluster_rule(
+    "AV-02",
+    Severity.HIGH,
+    says="HSMs should be in at least two AZs",
+    why="if the only AZ fails, no key can be used",
+    fix=Command("hsm add", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, best practices for cluster management; NIST SP 800-53 CP-6",
+    needs="status",
+)
+def check_zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+    """Check that the HSMs span at least two AZs (AV-02). `status` does not judge the AZ of a single HSM; this does."""
+    cluster = facts.cluster
+    used_zones = cluster.active_zones
+    if len(used_zones) == 1 and facts.size.zones < REDUNDANT:
+        yield not_applicable("the cluster is meant to be in one AZ")
+        return
+    default = not_applicable("the cluster is not in use")
+    if len(cluster.active_hsms) == 1 and cluster.state.in_service:
+        default = broken(f"the only active HSM is in {used_zones[0]}")
+    for finding in findings_from_status(status, StatusTopic.ZONES, default=default):
+        if finding.outcome is PostureOutcome.BROKEN and len(used_zones) == 1:
+            yield replace(finding, fix=_add_hsms_fix(cluster, 1))
+        else:
+            yield finding
 
-    def check(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
-        found = (
-            Observation(
-                outcome=_outcome(each),
-                says=each.says,
-                about=each.about,
-                fix=str(each.remedy.fix),
-                grade=each.grade,
-                at=each.as_of,
-                mild=each.severity is StatusSeverity.WARNING,
-            )
-            for each in status.findings
-            if each.topic in topics
-        )
-        return iter(tuple(found) or (quiet,))
 
-    return check
+def _add_hsms_fix(cluster: Cluster, min_remaining: int) -> str:
+    """Return the commands that add HSMs until `min_remaining` of them would survive the failure of any AZ."""
+    counts = Counter(dict.fromkeys(cluster.subnets, 0))
+    counts.update(hsm.zone for hsm in cluster.active_hsms)
+    if len(counts) < 2:
+        return "restore a backup to a cluster with subnets in several AZs: hsmctl help recovery"
+    commands = []
+    while counts.total() - max(counts.values()) < min_remaining:
+        zone = min(counts, key=counts.__getitem__)
+        counts[zone] += 1
+        commands.append(Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone}))
+    return joined(" && ", commands)
 
 
-def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "AV-03",
+    Severity.CRITICAL,
+    says="keys, users and policies should be the same on every HSM",
+    why="requests fail on some HSMs, and a key may exist only once",
+    fix=Command("sync check", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, inconsistent values",
+    needs="policies",
+    also_needs=(KEY_COVERAGE,),
+)
+def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the HSMs have the same keys, users and policies (AV-03).
 
     The findings come from what a client host has just reported, and from the problems that `status` knows. Locked users
@@ -101,35 +130,33 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
         if finding.cause not in (Trouble.LOCKED, COPYING)
         and not (finding.kind is EvidenceKind.COUNT and finding.severity is EvidenceSeverity.NOTE)
     )
-    counts = from_status(StatusTopic.KEYS, StatusTopic.USERS, quiet=not_applicable("AWS reports no key or user counts"))
+    findings = [*reported_findings, *_status_drift_findings(report, facts)]
+    yield from findings
+    if facts.cluster.active_hsms and not any(finding.outcome is PostureOutcome.BROKEN for finding in findings):
+        yield from _key_comparison_findings(report, facts)
+
+
+def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+    """Yield the problems with keys and users that `status` knows, except those that the report has judged anew."""
     if isinstance(facts.status, Failed):
-        status_findings = iter((unknown(str(facts.status.error)),))
-    else:
-        status = facts.status.value
-        checked_subjects = subjects_seen(report) | {
-            subject_of(finding) for finding in report.findings if is_kept(finding)
-        }
-        has_missing_user = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
-        other_problems = (
-            problem
-            for problem in status.findings
-            if not (
-                problem.sync_finding
-                and problem.sync_finding.cause != GONE
-                and (
-                    subject_of(problem.sync_finding) in checked_subjects
-                    or (has_missing_user and problem.about == USER_METRIC)
-                )
-            )
-            and not (
-                problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT and report.evidence.counts
-            )
-        )
-        status_findings = counts(replace(status, findings=tuple(other_problems)), facts)
-    findings = (*reported_findings, *status_findings)
-    if any(finding.outcome is PostureOutcome.BROKEN for finding in findings) or not facts.cluster.active_hsms:
-        return iter(findings)
-    return iter((*findings, *_key_comparison_findings(report, facts)))
+        yield unknown(str(facts.status.error))
+        return
+    checked_subjects = subjects_seen(report) | {subject_of(finding) for finding in report.findings if is_kept(finding)}
+    has_missing_user = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
+
+    def is_superseded(problem: Problem) -> bool:
+        earlier = problem.sync_finding
+        if not earlier:
+            return False
+        if earlier.kind is EvidenceKind.COUNT and report.evidence.counts:
+            return True
+        is_checked = subject_of(earlier) in checked_subjects or (has_missing_user and problem.about == USER_METRIC)
+        return is_checked and earlier.cause != GONE
+
+    problems = tuple(problem for problem in facts.status.value.findings if not is_superseded(problem))
+    status = replace(facts.status.value, findings=problems)
+    default = not_applicable("AWS reports no key or user counts")
+    yield from findings_from_status(status, StatusTopic.KEYS, StatusTopic.USERS, default=default)
 
 
 def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
@@ -158,9 +185,19 @@ def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool
     return listed_keys or set(report.evidence.counts.get(KEY_METRIC, {}).values()) == {0}
 
 
-def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "AV-04",
+    Severity.MEDIUM,
+    says="the cluster should not be close to any limit",
+    why="new keys, users or connections will be refused",
+    fix=Command("status", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+    basis="CloudHSM user guide, quotas; NIST SP 800-53 CP-2",
+    needs="status",
+)
+def check_capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster is not close to a limit (AV-04). A limit whose use was not measured is unknown."""
-    findings = tuple(from_status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs"))(status, facts))
+    default = not_applicable("the cluster has no HSMs")
+    findings = tuple(findings_from_status(status, StatusTopic.CAPACITY, default=default))
     yield from findings
     measured = {finding.about for finding in findings}
     if facts.cluster.state.in_service and "HSMs" in measured and not facts.is_parked:
@@ -168,84 +205,61 @@ def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation
         yield from (unknown(f"CloudWatch has no recent count of {name}", name) for name in missing)
 
 
-def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
-    """Check that the cluster is in FIPS mode (CR-03)."""
-    if not cluster.mode:
-        yield unknown("AWS does not report the cluster's mode")
-    elif cluster.mode != "FIPS":
-        yield broken(f"the cluster runs in mode {cluster.mode}")
-    elif cluster.hsm_type in FIPS_CERTIFICATES:
-        yield broken(f"{cluster.hsm_type}: {FIPS_CERTIFICATES[cluster.hsm_type]}")
-    elif cluster.hsm_type != "hsm2m.medium":
-        yield unknown(f"hsmctl knows no FIPS certificate of {cluster.hsm_type}")
-    else:
-        yield kept(f"mode FIPS; {cluster.hsm_type}: {_CURRENT_FIPS_CERTIFICATE}")
+@cluster_rule(
+    "AV-05",
+    Severity.CRITICAL,
+    says="the cluster's KMS key stores should be connected",
+    why="data that KMS encrypted with them cannot be decrypted",
+    fix=Command("kms store list", cluster=None),
+    basis="KMS developer guide, AWS CloudHSM key stores",
+    needs="status",
+)
+def check_key_stores(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+    """Check that each KMS key store on the cluster is connected (AV-05)."""
+    return findings_from_status(status, StatusTopic.KMS, default=not_applicable("no KMS key store uses the cluster"))
 
 
-def certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check that no certificate expires soon, and that the cluster's has no weak signature (CR-01).
-
-    `status` ignores a weak signature, because clients accept it.
-    """
-    quiet = not_applicable("the cluster has no certificates yet")
-    if facts.certificates is not None:
-        renewals = (replace(problem, remedy=Remedy(fix=problem.next_step)) for problem in facts.certificates)
-        status = replace(status, findings=tuple(renewals))
-    yield from from_status(StatusTopic.CERTIFICATE, quiet=quiet)(status, facts)
-    if isinstance(facts.weak_hash, Failed):
-        yield unknown(str(facts.weak_hash.error), fix=facts.weak_hash.error.hint)
-    elif hash_name := facts.weak_hash.value:
-        fix = "only a new cluster gets another certificate; to accept this one: " + add_waiver("CR-01", hash_name)
-        yield replace(
-            broken(f"the cluster's certificate has a weak signature ({hash_name})", hash_name, fix), mild=True
-        )
+@cluster_rule(
+    "AV-06",
+    Severity.HIGH,
+    says="registered clients should reach every HSM",
+    why="a client that reaches only some HSMs fails when those do",
+    fix=Command("net explain", cluster=SAME_CLUSTER),
+    basis="NIST SP 800-53 SC-7, CP-8",
+    needs="status",
+)
+def check_reachability(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+    """Check that the network lets each registered client reach every HSM (AV-06)."""
+    return findings_from_status(
+        status, StatusTopic.REACH, default=not_applicable("no client of the context has a source in AWS")
+    )
 
 
-def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check that the configured customer CA issued the cluster's certificate (CR-04)."""
-    ca_lookup = facts.customer_ca
-    if not cluster.certificates.cluster:
-        yield not_applicable("the cluster has no certificate yet")
-    elif isinstance(ca_lookup, Ok):
-        yield kept(f"it issued the cluster's certificate: {ca_lookup.value}")
-    elif isinstance(ca_lookup.error, OtherCa):
-        yield broken(str(ca_lookup.error), fix=ca_lookup.error.hint)
-    else:
-        yield unknown(str(ca_lookup.error), fix=customer_ca_hint(ca_lookup.error))
+@cluster_rule(
+    "AV-07",
+    Severity.LOW,
+    says="there should be no unfinished operations or forgotten holds",
+    why="the cluster is not in its intended state",
+    fix=Command("operation list", cluster=None),
+    basis="NIST SP 800-53 CM-3",
+    needs="status",
+)
+def check_open_operations(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+    """Check that no change is unfinished, and that no hold blocks deletions (AV-07)."""
+    return findings_from_status(
+        status, StatusTopic.OPERATION, StatusTopic.HOLD, default=kept("no open operations or holds")
+    )
 
 
-def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """Check that the HSMs span at least two AZs (AV-02). `status` does not judge the AZ of a single HSM; this does."""
-    cluster = facts.cluster
-    used_zones = cluster.active_zones
-    if len(used_zones) == 1 and facts.size.zones < REDUNDANT:
-        yield not_applicable("the cluster is meant to be in one AZ")
-        return
-    quiet = not_applicable("the cluster is not in use")
-    if len(cluster.active_hsms) == 1 and cluster.state.in_service:
-        quiet = broken(f"the only active HSM is in {used_zones[0]}")
-    for finding in from_status(StatusTopic.ZONES, quiet=quiet)(status, facts):
-        if finding.outcome is PostureOutcome.BROKEN and len(used_zones) == 1:
-            yield replace(finding, fix=_add_hsms_fix(cluster, 1))
-        else:
-            yield finding
-
-
-def _add_hsms_fix(cluster: Cluster, min_remaining: int) -> str:
-    """Return the commands that add HSMs until `min_remaining` of them would survive the failure of any AZ."""
-    counts = Counter(dict.fromkeys(cluster.subnets, 0))
-    counts.update(hsm.zone for hsm in cluster.active_hsms)
-    if len(counts) < 2:
-        return "restore a backup to a cluster with subnets in several AZs: hsmctl help recovery"
-    commands = []
-    while counts.total() - max(counts.values()) < min_remaining:
-        zone = min(counts, key=counts.__getitem__)
-        counts[zone] += 1
-        commands.append(Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone}))
-    return joined(" && ", commands)
-
-
-def zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "AV-08",
+    Severity.MEDIUM,
+    says="two HSMs should remain if any one AZ fails",
+    why="clients can use a key only while it is on at least two HSMs",
+    basis="CloudHSM user guide, best practices for cluster management",
+    needs="cluster",
+)
+def check_zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that two HSMs survive the loss of any AZ (AV-08), unless the cluster is meant to be smaller."""
     size = facts.size
     is_meant_small = size.zones < REDUNDANT or (size.min_hsms is not None and size.hsms <= REDUNDANT)
@@ -260,7 +274,18 @@ def zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
             yield broken(says, zone, _add_hsms_fix(cluster, 2))
 
 
-def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "AV-09",
+    Severity.HIGH,
+    says="client hosts should have a supported SDK, the right addresses and CA, and safe settings",
+    why="a client may fail after its next start, or use a key that only one HSM has",
+    fix=Command("client check", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, best practices for application integration; NIST SP 800-53 CM-6, SI-2",
+    needs="clients",
+)
+def check_client_hosts(
+    hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts
+) -> Iterator[Observation]:
     """Check that each client host passes `client check` (AV-09)."""
     if not hosts:
         yield not_applicable("the context has no client host")
@@ -280,7 +305,16 @@ def _client_finding(check: ClientFinding) -> Observation:
     return replace(broken(says, check.host, check.fix), mild=check.level is FindingLevel.WARN)
 
 
-def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "AV-10",
+    Severity.HIGH,
+    says="a new cluster should be initialized within a day",
+    why="anyone who may call InitializeCluster can become its owner",
+    fix=Command("cluster init run", cluster=SAME_CLUSTER),
+    basis="NIST SP 800-53 IA-5",
+    needs="cluster",
+)
+def check_initialization(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster was not left uninitialized (AV-10)."""
     if cluster.state is not ClusterState.UNINITIALIZED:
         yield kept(f"the cluster is {cluster.state.replace('_', ' ')}")
@@ -291,7 +325,15 @@ def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
         yield broken(says) if facts.at - cluster.created > timedelta(days=1) else kept(says)
 
 
-def tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "AV-11",
+    Severity.LOW,
+    says="the cluster should have owner and environment tags",
+    why="in an incident it is unclear whom to call",
+    basis="NIST SP 800-53 CM-8",
+    needs="cluster",
+)
+def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster has a tag for its owner and one for its environment (AV-11)."""
     names = {name.lower() for name, value in cluster.tags.items() if value}
     missing = (
@@ -304,3 +346,94 @@ def tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
         if names.isdisjoint(synonyms)
     )
     return or_kept(missing, f"tags: {', '.join(cluster.tags)}")
+
+
+@cluster_rule(
+    "CR-01",
+    Severity.HIGH,
+    says="certificates should be valid for more than 30 days, and the cluster's should use SHA-2",
+    why="connections and signatures are refused; a cluster's own certificates cannot be replaced",
+    fix=Command("cluster show", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+    basis="NIST SP 800-53 SC-12, SC-17",
+    needs="status",
+    also_needs=("weak_hash",),
+)
+def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+    """Check that no certificate expires soon, and that the cluster's has no weak signature (CR-01).
+
+    `status` ignores a weak signature, because clients accept it.
+    """
+    default = not_applicable("the cluster has no certificates yet")
+    if facts.certificates is not None:
+        renewals = (replace(problem, remedy=Remedy(fix=problem.next_step)) for problem in facts.certificates)
+        status = replace(status, findings=tuple(renewals))
+    yield from findings_from_status(status, StatusTopic.CERTIFICATE, default=default)
+    if isinstance(facts.weak_hash, Failed):
+        yield unknown(str(facts.weak_hash.error), fix=facts.weak_hash.error.hint)
+    elif hash_name := facts.weak_hash.value:
+        fix = "only a new cluster gets another certificate; to accept this one: " + add_waiver("CR-01", hash_name)
+        yield replace(
+            broken(f"the cluster's certificate has a weak signature ({hash_name})", hash_name, fix), mild=True
+        )
+
+
+@cluster_rule(
+    "CR-02",
+    Severity.CRITICAL,
+    says="the HSM type should be supported by AWS, with no migration pending",
+    why="AWS ends support for old types and migrates them automatically",
+    fix=Command("cluster modify", cluster=SAME_CLUSTER, options={"--type": "hsm2m.medium"}),
+    basis="CloudHSM user guide, deprecations; NIST SP 800-53 SA-22",
+    needs="status",
+)
+def check_hsm_type(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+    """Check that AWS still supports the HSM type (CR-02)."""
+    return findings_from_status(
+        status, StatusTopic.TYPE, default=kept("AWS supports this type, and no migration is pending")
+    )
+
+
+@cluster_rule(
+    "CR-03",
+    Severity.HIGH,
+    says="the cluster should run in FIPS mode",
+    why="the FIPS 140-3 certificate does not cover other clusters",
+    fix="create a new cluster in FIPS mode, and copy the keys: the mode cannot be changed",
+    basis="CloudHSM user guide, FIPS validation; NIST SP 800-53 SC-13",
+    needs="cluster",
+)
+def check_fips_mode(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+    """Check that the cluster is in FIPS mode (CR-03)."""
+    if not cluster.mode:
+        yield unknown("AWS does not report the cluster's mode")
+    elif cluster.mode != "FIPS":
+        yield broken(f"the cluster runs in mode {cluster.mode}")
+    elif cluster.hsm_type in FIPS_CERTIFICATES:
+        yield broken(f"{cluster.hsm_type}: {FIPS_CERTIFICATES[cluster.hsm_type]}")
+    elif cluster.hsm_type != "hsm2m.medium":
+        yield unknown(f"hsmctl knows no FIPS certificate of {cluster.hsm_type}")
+    else:
+        yield kept(f"mode FIPS; {cluster.hsm_type}: {_CURRENT_FIPS_CERTIFICATE}")
+
+
+@cluster_rule(
+    "CR-04",
+    Severity.HIGH,
+    says="the customer CA certificate should be available",
+    why="without it, new clients cannot verify that they are connected to your HSMs",
+    fix=SET_CUSTOMER_CA,
+    basis="CloudHSM user guide, initialize a cluster",
+    needs="cluster",
+    also_needs=("customer_ca",),
+)
+def check_customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+    """Check that the configured customer CA issued the cluster's certificate (CR-04)."""
+    ca_lookup = facts.customer_ca
+    if not cluster.certificates.cluster:
+        yield not_applicable("the cluster has no certificate yet")
+    elif isinstance(ca_lookup, Ok):
+        yield kept(f"it issued the cluster's certificate: {ca_lookup.value}")
+    elif isinstance(ca_lookup.error, OtherCa):
+        yield broken(str(ca_lookup.error), fix=ca_lookup.error.hint)
+    else:
+        yield unknown(str(ca_lookup.error), fix=customer_ca_hint(ca_lookup.error))

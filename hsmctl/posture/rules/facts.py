@@ -108,7 +108,7 @@ class ClusterFacts:
     copies: Outcome[BackupCopies] = _NOT_READ
     sharing: Outcome[BackupSharing] = _NOT_READ
     customer_ca: Outcome[str] = _NOT_READ
-    """The place of the customer CA certificate that issued the cluster's certificate."""
+    """The path and fingerprint of the customer CA certificate that issued the cluster's certificate."""
     weak_hash: Outcome[str] = _NOT_READ
     """The hash with which the cluster's certificate is signed if that hash is weak, else an empty string."""
     audit_log: Outcome[AuditLogGroup] = _NOT_READ

@@ -15,8 +15,9 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 
-from hsmctl.base.command import AwsCommand, begins_with_aws
+from hsmctl.base.command import AwsCommand, Command, begins_with_aws
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_access import ANY, YES, Evaluator, Resource, tag_keys
@@ -26,6 +27,7 @@ from hsmctl.posture.rules.iam_reach import Reach, Way
 from hsmctl.posture.rules.iam_trust import ASSUME
 from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
 from hsmctl.posture.rules.observation import Observation, broken, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.rule import account_rule
 
 DESTRUCTIVE = ("cloudhsm:DeleteBackup", "cloudhsm:DeleteCluster", "cloudhsm:DeleteHsm")
 OPENING = ("ec2:AuthorizeSecurityGroupIngress", "ec2:ModifySecurityGroupRules")
@@ -61,7 +63,16 @@ _MOST_NAMED_GROUPS = 5
 """The most security groups that a suggested policy names. More ARNs would not fit into a user's inline policies."""
 
 
-def root_user(root: RootUser, _: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-01",
+    Severity.CRITICAL,
+    says="the root user should have MFA and no access keys",
+    why="anyone with its password or key can delete every cluster and backup",
+    fix="sign in as root and open Security credentials: assign an MFA device, and delete the access keys",
+    basis="CIS AWS 2.3 and 2.4 (v6.0); AWS FSBP IAM.4, IAM.9",
+    needs="root",
+)
+def check_root_user(root: RootUser, _: AccountFacts) -> Iterator[Observation]:
     """Check that the root user has MFA or no password, and has no access keys (IA-01)."""
     findings = []
     if root.has_password and not root.has_mfa:
@@ -71,7 +82,17 @@ def root_user(root: RootUser, _: AccountFacts) -> Iterator[Observation]:
     return or_kept(findings, f"the root user has {'MFA' if root.has_mfa else 'no password'} and no access keys")
 
 
-def console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-02",
+    Severity.HIGH,
+    says="every user with a console password should have MFA",
+    why="a stolen password is enough to act in the account",
+    fix="assign the user an MFA device",
+    basis="CIS AWS 2.9 (v6.0); AWS FSBP IAM.5",
+    needs="users",
+    also_needs=("principals",),
+)
+def check_console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
     """Check that every IAM user with a console password has MFA (IA-02)."""
     console_users = [user for user in users if user.has_password]
     without_mfa = (
@@ -89,7 +110,16 @@ def console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Obser
     )
 
 
-def key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-03",
+    Severity.MEDIUM,
+    says="access keys should be rotated every 90 days",
+    why="old keys remain in files and backups; roles need none",
+    fix="use a role or IAM Identity Center, then deactivate the key",
+    basis="CIS AWS 2.13 (v6.0); AWS FSBP IAM.3",
+    needs="users",
+)
+def check_access_key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
     """Check that no active access key is older than 90 days (IA-03)."""
     findings = (
         broken(
@@ -109,22 +139,63 @@ def key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observati
     )
 
 
-def destroying(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-04",
+    Severity.HIGH,
+    says="deleting clusters, HSMs or backups should require a condition such as MFA",
+    why="one stolen session is enough to destroy the keys and their backups",
+    fix=Command("iam policy", "break-glass", cluster=None)
+    + " prints the policy for a role that people assume with MFA",
+    basis="NIST SP 800-53 AC-3, AC-6; CIS AWS 2.15 (v6.0)",
+    needs="principals",
+    also_needs=("users",),
+)
+def check_deletion_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
     """Check that stolen credentials cannot delete clusters, HSMs or backups (IA-04)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(DESTRUCTIVE, "destroy clusters, HSMs or backups")
 
 
-def opening(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-05",
+    Severity.MEDIUM,
+    says="opening the HSMs' ports should require a condition such as MFA",
+    why="one rule in the security group exposes the HSMs",
+    fix="limit ec2:AuthorizeSecurityGroupIngress to a role that people assume with MFA",
+    basis="NIST SP 800-53 AC-6, SC-7",
+    needs="principals",
+    also_needs=("users",),
+)
+def check_port_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
     """Check that stolen credentials cannot open the HSMs' ports in their security group (IA-05)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(OPENING, "open the HSMs' ports")
 
 
-def reading_secrets(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-06",
+    Severity.MEDIUM,
+    says="reading all secrets of the account should require a condition such as MFA",
+    why="passwords of crypto users are often stored there",
+    fix="limit secretsmanager:GetSecretValue to the secrets that a role needs",
+    basis="NIST SP 800-53 AC-6; AWS FSBP IAM.21",
+    needs="principals",
+    also_needs=("users",),
+)
+def check_secret_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
     """Check that stolen credentials cannot read every secret in Secrets Manager (IA-06)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(SECRETS, "read every secret")
 
 
-def host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-07",
+    Severity.MEDIUM,
+    says="client hosts in AWS should use an IAM role",
+    why="without one, they need stored access keys to look up the cluster's addresses",
+    fix="give the instance a role",
+    basis="NIST SP 800-53 IA-5; AWS FSBP IAM.3",
+    needs="host_roles",
+    also_needs=("principals",),
+)
+def check_host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[Observation]:
     """Check that each client host on EC2 has an instance profile with a role (IA-07)."""
     if not profiles:
         return iter((not_applicable("no client host of the context is an EC2 instance"),))
@@ -141,12 +212,32 @@ def host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[Obs
     return or_kept(findings, f"{counted(len(profiles), 'client host')} with a role")
 
 
-def changing(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-08",
+    Severity.HIGH,
+    says="initializing or modifying clusters and sharing backups should require a condition such as MFA",
+    why="one stolen session is enough to shorten the retention or give a backup away",
+    fix="limit these actions to a role that people assume with MFA",
+    basis="NIST SP 800-53 AC-3, CM-5",
+    needs="principals",
+    also_needs=("users",),
+)
+def check_change_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
     """Check that stolen credentials cannot initialize or modify clusters, or share backups (IA-08)."""
     return _Rights(Reach(principals, facts), facts).nobody_may(CHANGING, "change clusters or share backups")
 
 
-def separate_duties(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-09",
+    Severity.MEDIUM,
+    says="deleting both HSMs and logs should require a condition such as MFA",
+    why="the record of a deletion can be deleted too",
+    fix="give these permissions to different roles",
+    basis="NIST SP 800-53 AC-5",
+    needs="principals",
+    also_needs=("users",),
+)
+def check_separate_duties(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
     """Check that no stolen credentials can delete both HSMs and the logs of that deletion (IA-09)."""
     rights = _Rights(Reach(principals, facts), facts)
     return rights.nobody_may(
@@ -154,7 +245,17 @@ def separate_duties(principals: Sequence[Principal], facts: AccountFacts) -> Ite
     )
 
 
-def roles_instead_of_keys(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "IA-10",
+    Severity.MEDIUM,
+    says="CloudHSM should be used through IAM roles, not users' access keys",
+    why="an access key works from anywhere until it is deleted",
+    fix="use a role or IAM Identity Center, then deactivate the key",
+    basis="NIST SP 800-53 IA-5",
+    needs="users",
+    also_needs=("principals",),
+)
+def check_access_key_rights(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
     """Check that no IAM user with an access key has permissions in CloudHSM (IA-10)."""
     if isinstance(facts.principals, Failed):
         return iter((unknown(str(facts.principals.error), fix=facts.principals.error.hint),))

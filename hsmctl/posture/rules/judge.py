@@ -1,10 +1,14 @@
-"""Judges every rule by the facts; a fact that could not be read makes its rules unknown, never passed."""
+"""Collects the posture rules, and judges a cluster or the account by them.
+
+`posture.py` asks `needed_facts` what to read, and passes the facts to `judge_cluster` and `judge_account`. Each rule's
+function yields findings. This module applies the waivers, with which the configuration accepts a finding until a date,
+and sorts the results. A fact that could not be read makes its rules unknown, and never passed.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any
 
 from hsmctl.base.command import for_cluster
@@ -22,40 +26,32 @@ from hsmctl.posture.rules import (
     trail_rules,
     user_rules,
 )
-from hsmctl.posture.rules.access_catalogue import ACCESS_RULES
-from hsmctl.posture.rules.account_catalogue import ACCOUNT_RULES
-from hsmctl.posture.rules.cluster_catalogue import CLUSTER_RULES
-from hsmctl.posture.rules.facts import KEY_COVERAGE, AccountFacts, ClusterFacts
-from hsmctl.posture.rules.iam_catalogue import IAM_RULES
-from hsmctl.posture.rules.key_rules import KEY_RULES, key_observations
+from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
+from hsmctl.posture.rules.key_rules import KEY_RULES
 from hsmctl.posture.rules.observation import (
     OPEN_OUTCOMES,
     Observation,
     PostureOutcome,
-    kept,
     not_applicable,
     unknown,
     with_waiver,
 )
-from hsmctl.posture.rules.rule import PostureRule
-from hsmctl.status.rules.problem import StatusTopic
+from hsmctl.posture.rules.rule import PostureRule, RuleGroup
 
-EVERY_RULE: Mapping[str, PostureRule] = {
-    **{rule.rule_id: rule for rule in (*CLUSTER_RULES, *ACCESS_RULES, *IAM_RULES, *ACCOUNT_RULES)},
-    **KEY_RULES,
-}
+_RULE_MODULES = (alarm_rules, backup_rules, cluster_rules, iam_rules, log_rules, network_rules, trail_rules, user_rules)
 _READ_FROM_HSMS = ("policies", "network", "keys")
-"""The facts that a cluster without HSMs does not have."""
+"""The facts that a parked cluster does not have, because its HSMs were removed on purpose."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Check:
-    """The fact that a rule needs, and the function that judges it."""
+def declared_rules() -> list[PostureRule]:
+    """Return every rule in the order in which rules are listed: by chapter and id, and the rules about keys last."""
+    rules = [value for module in _RULE_MODULES for value in vars(module).values() if isinstance(value, PostureRule)]
+    groups = list(RuleGroup)
+    rules.sort(key=lambda rule: (groups.index(rule.group), rule.listed_after or rule.rule_id, rule.rule_id))
+    return [*rules, *KEY_RULES.values()]
 
-    fact: str
-    judge: Callable[[Any, Any], Iterator[Observation]]
-    also: tuple[str, ...] = ()
-    """Other facts that the function looks at."""
+
+EVERY_RULE: Mapping[str, PostureRule] = {rule.rule_id: rule for rule in declared_rules()}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,102 +62,36 @@ class PostureResult:
     scope: str
     """The cluster's or the account's id."""
     observations: tuple[Observation, ...]
-    """The ones that need attention first."""
+    """The rule's findings, the most urgent first. There is at least one."""
 
     @property
     def outcome(self) -> PostureOutcome:
-        """Return the outcome that needs attention first."""
+        """Return the most urgent outcome among the findings."""
         return self.observations[0].outcome
 
     @property
     def severity(self) -> Severity:
-        """Return the rule's severity, or medium if everything that was found is mild."""
-        found = [each for each in self.observations if each.outcome is self.outcome]
-        mild = all(each.mild for each in found) and self.rule.severity is not Severity.LOW
-        return Severity.MEDIUM if mild else self.rule.severity
-
-
-def _status(*topics: StatusTopic, quiet: Observation) -> _Check:
-    return _Check("status", cluster_rules.from_status(*topics, quiet=quiet))
-
-
-_CLUSTER: Mapping[str, _Check] = {
-    "AV-01": _status(StatusTopic.STATE, StatusTopic.HSM, quiet=kept("the cluster is in a normal state")),
-    "AV-02": _Check("status", cluster_rules.zones),
-    "AV-03": _Check("policies", cluster_rules.drift, also=(KEY_COVERAGE,)),
-    "AV-04": _Check("status", cluster_rules.capacity),
-    "AV-05": _status(StatusTopic.KMS, quiet=not_applicable("no KMS key store uses the cluster")),
-    "AV-06": _status(StatusTopic.REACH, quiet=not_applicable("no client of the context has a source in AWS")),
-    "AV-07": _status(StatusTopic.OPERATION, StatusTopic.HOLD, quiet=kept("no open operations or holds")),
-    "AV-08": _Check("cluster", cluster_rules.zone_loss),
-    "AV-09": _Check("clients", cluster_rules.client_hosts),
-    "AV-10": _Check("cluster", cluster_rules.initialized),
-    "AV-11": _Check("cluster", cluster_rules.tags),
-    "BK-01": _status(
-        StatusTopic.BACKUP, quiet=not_applicable("AWS takes no backups while the cluster is in this state")
-    ),
-    "BK-02": _Check("cluster", backup_rules.retention),
-    "BK-03": _Check("copies", backup_rules.copies, also=("backups",)),
-    "BK-04": _Check("sharing", backup_rules.sharing),
-    "BK-05": _Check("backups", backup_rules.deleted_early),
-    "BK-06": _Check("backups", backup_rules.retained),
-    "BK-07": _Check("copies", backup_rules.old_copies),
-    "NW-01": _Check("network", network_rules.exposure),
-    "NW-02": _Check("network", network_rules.internet_routes, also=("subnets",)),
-    "NW-03": _Check("network", network_rules.own_rules),
-    "NW-04": _Check("network", network_rules.other_rules),
-    "NW-05": _Check("flow_logs", network_rules.flow_logs, also=("subnets",)),
-    "NW-06": _Check("api_endpoints", network_rules.api_endpoint, also=("subnets",)),
-    "NW-07": _Check("subnets", network_rules.subnets),
-    "CR-01": _Check("status", cluster_rules.certificates, also=("weak_hash",)),
-    "CR-02": _status(StatusTopic.TYPE, quiet=kept("AWS supports this type, and no migration is pending")),
-    "CR-03": _Check("cluster", cluster_rules.fips),
-    "CR-04": _Check("cluster", cluster_rules.customer_ca, also=("customer_ca",)),
-    "CR-05": _Check("policies", user_rules.client_certificates),
-    "US-01": _Check("policies", user_rules.admins),
-    "US-02": _Check("policies", user_rules.quorum),
-    "US-03": _Check("policies", user_rules.spare_approver),
-    "US-04": _Check("policies", user_rules.second_factor),
-    "US-05": _Check("policies", user_rules.locked),
-    "US-06": _Check("policies", user_rules.crypto_users),
-    **{rule_id: _Check("keys", partial(key_observations, rule_id)) for rule_id in KEY_RULES},
-    "LG-04": _Check("audit_log", log_rules.audit_streams),
-    "LG-05": _Check("audit_log", log_rules.audit_kept),
-    "LG-06": _Check("alarms", alarm_rules.health_alarm),
-    "LG-07": _Check("alarms", alarm_rules.capacity_alarms),
-    "LG-09": _Check("audit_entries", log_rules.audit_events),
-}
-_ACCOUNT: Mapping[str, _Check] = {
-    "IA-01": _Check("root", iam_rules.root_user),
-    "IA-02": _Check("users", iam_rules.console_mfa, also=("principals",)),
-    "IA-03": _Check("users", iam_rules.key_age),
-    "IA-04": _Check("principals", iam_rules.destroying, also=("users",)),
-    "IA-05": _Check("principals", iam_rules.opening, also=("users",)),
-    "IA-06": _Check("principals", iam_rules.reading_secrets, also=("users",)),
-    "IA-07": _Check("host_roles", iam_rules.host_roles, also=("principals",)),
-    "IA-08": _Check("principals", iam_rules.changing, also=("users",)),
-    "IA-09": _Check("principals", iam_rules.separate_duties, also=("users",)),
-    "IA-10": _Check("users", iam_rules.roles_instead_of_keys, also=("principals",)),
-    "LG-01": _Check("trails", trail_rules.recording),
-    "LG-02": _Check("trails", trail_rules.validated),
-    "LG-03": _Check("trails", trail_rules.trail_kept),
-    "LG-08": _Check("watches", alarm_rules.deletions_watched, also=("trails",)),
-    "LG-10": _Check("trails", trail_rules.encrypted),
-}
+        """Return the rule's severity, but at most medium if all findings that decide the outcome are mild."""
+        is_mild = all(finding.mild for finding in self.observations if finding.outcome is self.outcome)
+        if is_mild and self.rule.severity is not Severity.LOW:
+            return Severity.MEDIUM
+        return self.rule.severity
 
 
 def judge_cluster(
     facts: ClusterFacts, waivers: Sequence[Waiver] = (), only: Sequence[str] = ()
 ) -> tuple[PostureResult, ...]:
-    """Return the results of the rules about a cluster, worst first; `only` names the rules wanted, by default all."""
-    return _judge_rules(_CLUSTER, facts, facts.cluster.cluster_id, waivers, only)
+    """Return the results of the rules about a cluster, worst first; `only` has the ids to judge, by default all."""
+    rules = (rule for rule in _selected_rules(only) if not rule.is_about_account)
+    return worst_first(_judge_rule(rule, facts, facts.cluster.cluster_id, waivers) for rule in rules)
 
 
 def judge_account(
     facts: AccountFacts, waivers: Sequence[Waiver] = (), only: Sequence[str] = ()
 ) -> tuple[PostureResult, ...]:
-    """Return the results of the rules about the account, worst first."""
-    return _judge_rules(_ACCOUNT, facts, facts.account, waivers, only)
+    """Return the results of the rules about the account, worst first; `only` has the ids to judge, by default all."""
+    rules = (rule for rule in _selected_rules(only) if rule.is_about_account)
+    return worst_first(_judge_rule(rule, facts, facts.account, waivers) for rule in rules)
 
 
 def waiver_warnings(
@@ -171,19 +101,22 @@ def waiver_warnings(
     *,
     has_all_clusters: bool,
 ) -> tuple[str, ...]:
-    """Name the waivers that match nothing; `cluster_names` are by id.
+    """Return a warning for each waiver that names no rule, or that matches no finding.
 
-    If only some clusters were checked, the waiver of a rule that passes may be meant for another.
+    Args:
+        cluster_names: The name of each checked cluster, by its id.
+        has_all_clusters: Whether all clusters were checked. If not, the waiver of a rule that passes may be meant for
+            another cluster, and gets no warning.
     """
     warnings = unknown_rule_warnings(waivers, EVERY_RULE)
     for waiver in waivers:
         own_results = [result for result in results if waiver.is_for(result.rule.rule_id)]
-        observations = [observation for result in own_results for observation in result.observations]
-        names = [UNKNOWN_AGE, *(observation.about for observation in observations)]
-        places = [result.scope for result in own_results]
+        findings = [finding for result in own_results for finding in result.observations]
+        names = [UNKNOWN_AGE, *(finding.about for finding in findings)]
+        scope_names = [result.scope for result in own_results]
         if not waiver.is_for_keys:
-            places += [cluster_names.get(result.scope, "") for result in own_results]
-        if waiver.covers(names, places) or any(observation.waiver == waiver.terms for observation in observations):
+            scope_names += [cluster_names.get(result.scope, "") for result in own_results]
+        if waiver.covers(names, scope_names) or any(finding.waiver == waiver.terms for finding in findings):
             continue
         if any(has_all_clusters or result.outcome in OPEN_OUTCOMES for result in own_results):
             warnings.append(waiver.unmatched_warning)
@@ -191,72 +124,59 @@ def waiver_warnings(
 
 
 def needed_facts(only: Sequence[str]) -> frozenset[str]:
-    """Return the facts that these rules need; all if none is named."""
-    checks = {**_CLUSTER, **_ACCOUNT}
-    return frozenset(fact for rule_id in only or checks for fact in (checks[rule_id].fact, *checks[rule_id].also))
+    """Return the names of the facts that the rules with these ids need; without ids, those that any rule needs."""
+    return frozenset(fact for rule in _selected_rules(only) for fact in (rule.needs, *rule.also_needs))
 
 
 def worst_first(results: Iterable[PostureResult]) -> tuple[PostureResult, ...]:
-    """Sort results: broken rules before unknown ones, and the most severe first."""
-    outcomes, severities = list(PostureOutcome), list(Severity)
-    order = list(EVERY_RULE)
-    return tuple(
-        sorted(
-            results,
-            key=lambda each: (
-                outcomes.index(each.outcome),
-                severities.index(each.severity),
-                order.index(each.rule.rule_id),
-                each.scope,
-            ),
-        )
-    )
+    """Sort results by the urgency of their outcome, then by severity, and then in the order of the rules."""
+    outcomes = list(PostureOutcome)
+    severities = list(Severity)
+    rule_ids = list(EVERY_RULE)
+
+    def rank(result: PostureResult) -> tuple[int, int, int, str]:
+        rule_index = rule_ids.index(result.rule.rule_id)
+        return outcomes.index(result.outcome), severities.index(result.severity), rule_index, result.scope
+
+    return tuple(sorted(results, key=rank))
 
 
-def _judge_rules(
-    checks: Mapping[str, _Check],
-    facts: ClusterFacts | AccountFacts,
-    scope: str,
-    waivers: Sequence[Waiver],
-    only: Sequence[str],
-) -> tuple[PostureResult, ...]:
+def _selected_rules(only: Sequence[str]) -> list[PostureRule]:
+    return [rule for rule in EVERY_RULE.values() if not only or rule.rule_id in only]
+
+
+def _judge_rule(
+    rule: PostureRule, facts: ClusterFacts | AccountFacts, scope: str, waivers: Sequence[Waiver]
+) -> PostureResult:
+    """Return the result of one rule, with waivers and fixes applied; `scope` is the cluster's or the account's id."""
     cluster_id = scope if isinstance(facts, ClusterFacts) else None
-    results = []
-    for rule_id, check in checks.items():
-        if only and rule_id not in only:
-            continue
-        rule = EVERY_RULE[rule_id]
-        observations = tuple(_run_check(check, facts))
-        own_waivers = waivers
-        # The lint has already applied waivers by name to listed keys; only it knows every label.
-        if isinstance(facts, ClusterFacts) and not (rule_id in KEY_RULES and isinstance(facts.keys, Ok)):
-            subjects = [observation.about for observation in observations]
-            own_waivers = [waiver.for_cluster(scope, facts.cluster.name, subjects) for waiver in waivers]
-        seen = tuple(
-            _with_fix(with_waiver(observation, rule_id, [scope], own_waivers, facts.at), rule, cluster_id)
-            for observation in observations
-        )
-        order = list(PostureOutcome)
-        ranked = tuple(sorted(seen, key=lambda observation: order.index(observation.outcome)))
-        results.append(PostureResult(rule=rule, scope=scope, observations=ranked))
-    return worst_first(results)
+    findings = list(_run_rule(rule, facts))
+    # The lint has already applied waivers by name to listed keys; only it knows every label.
+    if isinstance(facts, ClusterFacts) and not (rule.rule_id in KEY_RULES and isinstance(facts.keys, Ok)):
+        names = [finding.about for finding in findings]
+        waivers = [waiver.for_cluster(scope, facts.cluster.name, names) for waiver in waivers]
+    findings = [with_waiver(finding, rule.rule_id, [scope], waivers, facts.at) for finding in findings]
+    findings = [_with_fix(finding, rule, cluster_id) for finding in findings]
+    outcomes = list(PostureOutcome)
+    findings.sort(key=lambda finding: outcomes.index(finding.outcome))
+    return PostureResult(rule=rule, scope=scope, observations=tuple(findings))
 
 
-def _run_check(check: _Check, facts: ClusterFacts | AccountFacts) -> Iterator[Observation]:
-    """Run a rule's check; a fact that could not be read gives an unknown observation with the reason."""
-    fact: Outcome[Any] | Any = getattr(facts, check.fact)
-    if check.fact in _READ_FROM_HSMS and isinstance(facts, ClusterFacts) and facts.is_parked:
+def _run_rule(rule: PostureRule, facts: ClusterFacts | AccountFacts) -> Iterator[Observation]:
+    """Yield the findings of the rule's function, or one that says why the function could not judge anything."""
+    fact: Outcome[Any] | Any = getattr(facts, rule.needs)
+    if rule.needs in _READ_FROM_HSMS and isinstance(facts, ClusterFacts) and facts.is_parked:
         yield not_applicable("the cluster is parked")
     elif isinstance(fact, Failed):
         yield unknown(str(fact.error), fix=fact.error.hint)
     else:
-        seen = tuple(check.judge(fact.value if isinstance(fact, Ok) else fact, facts))
-        yield from seen or (not_applicable("the cluster has no active HSMs"),)
+        findings = tuple(rule.judge(fact.value if isinstance(fact, Ok) else fact, facts))
+        yield from findings or (not_applicable("the cluster has no active HSMs"),)
 
 
-def _with_fix(observation: Observation, rule: PostureRule, cluster_id: str | None) -> Observation:
-    """Give a broken observation the rule's own fix if it has none, so that there is always a next command."""
-    fix = observation.fix
-    if not fix and observation.outcome is PostureOutcome.BROKEN:
+def _with_fix(finding: Observation, rule: PostureRule, cluster_id: str | None) -> Observation:
+    """Give a failed finding the rule's fix if it has none, and put the cluster's id into the fix's commands."""
+    fix = finding.fix
+    if not fix and finding.outcome is PostureOutcome.BROKEN:
         fix = rule.fix
-    return replace(observation, fix=for_cluster(fix, cluster_id))
+    return replace(finding, fix=for_cluster(fix, cluster_id))

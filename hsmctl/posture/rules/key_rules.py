@@ -1,9 +1,14 @@
-"""The rules for keys, judged by `hsmctl key lint`, as rules of the posture check."""
+"""The posture rules about keys (KY), which are the rules of `hsmctl key lint`.
+
+They are declared in `key/rules/lint_rules.py`. The fact `keys` is the result of that lint for a cluster, and this
+module converts it to findings: `broken` (failed), `kept` (passed), `unknown`, `not_applicable` or waived.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
@@ -15,37 +20,31 @@ from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.rule import PostureRule
 
-_NAMED = 5
-KEY_RULES: Mapping[str, PostureRule] = {
-    rule.rule_id: PostureRule(
-        rule_id=rule.rule_id,
-        severity=Severity(rule.severity),
-        says=rule.says,
-        why=rule.why,
-        fix=Command("key lint", cluster=SAME_CLUSTER, options={"--rule": rule.rule_id}),
-        basis=rule.basis,
-    )
-    for rule in RULES.values()
-}
+_MAX_NAMED_KEYS = 5
+"""The most keys that one finding names."""
 
 
-def key_observations(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[Observation]:
-    """Yield what `key lint` found about one rule, one observation for each kind of violation."""
-    result = next(judged for judged in lint.rules if judged.rule.rule_id == rule_id)
+def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[Observation]:
+    """Yield what `key lint` found about one rule. Keys with the same violation and owner share one finding.
+
+    In the lint's result, `saw` describes a violation, `beyond` says why the rule cannot apply to these keys, and `gap`
+    says why there may be keys that were not checked.
+    """
+    result = next(rule_result for rule_result in lint.rules if rule_result.rule.rule_id == rule_id)
     if result.beyond:
         yield not_applicable(result.beyond)
         return
     scope = lint.scope
     has_several_users = scope is not None and len(scope.listed_by) > 1
-    alike: dict[tuple[str, str], list[Violation]] = defaultdict(list)
+    violations_by_kind: dict[tuple[str, str], list[Violation]] = defaultdict(list)
     for violation in lint.findings:
         if violation.rule.rule_id == rule_id:
-            alike[violation.saw, violation.key.owner if has_several_users else ""].append(violation)
-    for (saw, owner), violations in alike.items():
+            violations_by_kind[violation.saw, violation.key.owner if has_several_users else ""].append(violation)
+    for (saw, owner), violations in violations_by_kind.items():
         labels = sorted(key_name(violation.key) for violation in violations)
-        names = ", ".join(labels[:_NAMED])
-        if len(labels) > _NAMED:
-            names += f" and {len(labels) - _NAMED} more"
+        names = ", ".join(labels[:_MAX_NAMED_KEYS])
+        if len(labels) > _MAX_NAMED_KEYS:
+            names += f" and {len(labels) - _MAX_NAMED_KEYS} more"
         if owner:
             names += f" of {owner}"
         yield broken(f"{names}: {saw}", about=labels[0] if len(labels) == 1 else "")
@@ -60,6 +59,21 @@ def key_observations(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterato
         yield Observation(outcome=PostureOutcome.WAIVED, says=str(keys), about=about, waiver=keys.waiver.terms)
     if result.gap:
         yield unknown(result.gap.why, about=scope.only_missing_user if scope else "", fix=result.gap.fix)
-    elif not (alike or result.unjudged or waived):
+    elif not (violations_by_kind or result.unjudged or waived):
         says = f"it applies to {counted(result.keys, 'key')}"
         yield kept(f"{says}. {scope.line}".removesuffix(".") if scope else says)
+
+
+KEY_RULES: Mapping[str, PostureRule] = {
+    rule.rule_id: PostureRule(
+        rule_id=rule.rule_id,
+        severity=Severity(rule.severity),
+        says=rule.says,
+        why=rule.why,
+        fix=Command("key lint", cluster=SAME_CLUSTER, options={"--rule": rule.rule_id}),
+        basis=rule.basis,
+        needs="keys",
+        judge=partial(_key_findings, rule.rule_id),
+    )
+    for rule in RULES.values()
+}

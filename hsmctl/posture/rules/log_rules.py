@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 
-from hsmctl.base.command import AwsCommand, Command
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
+from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.audit_log import LOGIN, SUCCESS, gaps
 from hsmctl.cluster.rules.hsm_log import HsmLog
@@ -17,6 +18,7 @@ from hsmctl.posture.rules.aws_commands import aws
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.posture.rules.records import AuditLogGroup
+from hsmctl.posture.rules.rule import cluster_rule
 
 LEAST_KEPT = 365
 """The shortest time for which logs must be kept, in days."""
@@ -31,7 +33,15 @@ _MAX_DELIVERY_DELAY = timedelta(minutes=15)
 _MANY_FAILED_LOGINS = 5
 
 
-def audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "LG-04",
+    Severity.HIGH,
+    says="every HSM should write an audit log",
+    why="there is no record of who used or changed keys and users",
+    basis="CloudHSM user guide, audit logs; PCI DSS 10.2; NIST SP 800-53 AU-12",
+    needs="audit_log",
+)
+def check_audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that every active HSM delivers an audit log (LG-04).
 
     A new HSM has no log until somebody logs in (user guide, interpreting audit logs), so some HSMs without a log are
@@ -48,7 +58,15 @@ def audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observa
         yield kept(f"{len(active)} of {len(active)} HSMs have delivered audit logs")
 
 
-def audit_kept(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "LG-05",
+    Severity.MEDIUM,
+    says="audit logs should be kept for at least a year",
+    why="older events cannot be investigated",
+    basis="PCI DSS 10.5.1; NIST SP 800-53 AU-11; AWS FSBP CloudWatch.16",
+    needs="audit_log",
+)
+def check_audit_retention(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the audit logs are kept for a year (LG-05)."""
     if group.kept_days is not None and group.kept_days < LEAST_KEPT:
         put = f"logs put-retention-policy --log-group-name /aws/cloudhsm/{facts.cluster.cluster_id}"
@@ -58,7 +76,16 @@ def audit_kept(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observatio
         yield kept(f"audit logs are kept {how_long(group.kept_days)}")
 
 
-def audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "LG-09",
+    Severity.HIGH,
+    says="the last 24 hours of audit logs should have no gaps, no zeroize and fewer than 5 failed logins",
+    why="each can be the sign of an attack",
+    fix=Command("timeline", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, audit logs; NIST SP 800-53 AU-6, AU-9",
+    needs="audit_entries",
+)
+def check_audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Iterator[Observation]:
     """Check the last day's audit logs for gaps, zeroization and failed logins (LG-09)."""
     if not any(log.entries for log in logs.values()):
         return iter((not_applicable("no HSM has logged anything in the last 24 hours"),))

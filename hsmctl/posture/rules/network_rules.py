@@ -9,7 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
+from hsmctl.base.findings import Severity
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.exposure import AccessFound, AccessSourceKind
@@ -19,6 +21,7 @@ from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.posture.rules.facts import ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.rule import cluster_rule
 
 _HSM_PORTS = _FIRST_PORT, _LAST_PORT = min(PORTS), max(PORTS)
 _MIN_FREE_ADDRESSES = 2
@@ -26,7 +29,16 @@ _AUTHORIZE = "authorize-security-group-ingress"
 _REVOKE = "revoke-security-group-ingress"
 
 
-def exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "NW-01",
+    Severity.CRITICAL,
+    says="only registered clients should be able to reach the HSMs",
+    why="anyone who reaches the ports can try to log in, and can zeroize an HSM",
+    fix=Command("net exposure", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, security groups; NIST SP 800-53 SC-7; PCI DSS 1.3",
+    needs="network",
+)
+def check_exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that only registered clients can reach the HSMs (NW-01).
 
     Instances are reported first, so that the operator registers them before revoking the rule that admits them.
@@ -49,7 +61,16 @@ def exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observatio
         yield kept("security groups, ACLs and routes let only registered clients through")
 
 
-def internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "NW-02",
+    Severity.HIGH,
+    says="HSMs should be in subnets without a route to the internet",
+    why="a wrong rule in a security group would be enough to expose the HSMs",
+    basis="CloudHSM user guide, best practices for cluster management; AWS FSBP EC2.15",
+    needs="network",
+    also_needs=("subnets",),
+)
+def check_internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that no subnet with an HSM has a route to an internet gateway (NW-02)."""
     for subnet_id in dict.fromkeys(hsm.subnet_id for hsm in facts.cluster.hsms if hsm.subnet_id):
         subnet = network.snapshot.subnets.get(subnet_id)
@@ -65,7 +86,16 @@ def internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Obs
             yield kept(f"{subnet_id} has no route to an internet gateway")
 
 
-def own_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "NW-03",
+    Severity.HIGH,
+    says="the cluster's security group should keep the rules that AWS created",
+    why="KMS and clients in this group cannot reach the HSMs",
+    fix=Command("net explain", cluster=SAME_CLUSTER),
+    basis="CloudHSM user guide, security groups",
+    needs="network",
+)
+def check_own_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster's security group allows the HSM ports among its members (NW-03)."""
     return _judge_security_group(
         network, facts, _missing_rules, f"allows ports {_FIRST_PORT}-{_LAST_PORT} among its members"
@@ -81,7 +111,16 @@ def _missing_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
             yield broken(f"{group.id} lacks the self-referencing {direction} rule", group.id, fix)
 
 
-def other_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "NW-04",
+    Severity.LOW,
+    says="the cluster's security group should open no other ports and have no stale rules",
+    why="its rules also apply to every client in the group",
+    fix=Command("net exposure", cluster=SAME_CLUSTER),
+    basis="NIST SP 800-53 CM-7",
+    needs="network",
+)
+def check_other_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster's security group opens no other ports (NW-04)."""
     return _judge_security_group(network, facts, _needless_rules, "opens no other ports")
 
@@ -192,7 +231,16 @@ def _excuse_in_shared_vpc(finding: Observation, facts: ClusterFacts) -> Observat
     return finding
 
 
-def flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "NW-05",
+    Severity.MEDIUM,
+    says="VPC flow logs should record connections to the HSMs",
+    why="you cannot find out which hosts connected",
+    basis="AWS FSBP EC2.6; CIS AWS 4.7 (v6.0); NIST SP 800-53 AU-12",
+    needs="flow_logs",
+    also_needs=("subnets",),
+)
+def check_flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that flow logs cover the HSMs (NW-05)."""
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
@@ -212,7 +260,16 @@ def flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator[Obser
         yield kept("a flow log covers every HSM")
 
 
-def api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "NW-06",
+    Severity.LOW,
+    says="the VPC should have an endpoint for the CloudHSM API",
+    why="clients need the internet to look up the HSMs' addresses",
+    basis="CloudHSM user guide, VPC endpoints; NIST SP 800-53 AC-4",
+    needs="api_endpoints",
+    also_needs=("subnets",),
+)
+def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the VPC has an endpoint for the CloudHSM API (NW-06).
 
     The fix also creates a security group that admits HTTPS. Without it, the endpoint's private DNS name would cut
@@ -244,10 +301,18 @@ def api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Ite
     yield _excuse_in_shared_vpc(broken(says, vpc, fix), facts)
 
 
-def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "NW-07",
+    Severity.MEDIUM,
+    says="every subnet should have two free addresses and not assign public ones",
+    why="new HSMs and KMS need an address; a host with a public address is exposed",
+    basis="KMS developer guide, AWS CloudHSM key stores; AWS FSBP EC2.15",
+    needs="subnets",
+)
+def check_subnets(settings_by_subnet: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the cluster's subnets have free addresses and assign no public ones (NW-07)."""
     for name in facts.cluster.subnets.values():
-        if (subnet := known.get(name)) is None:
+        if (subnet := settings_by_subnet.get(name)) is None:
             yield unknown(f"{name} is not visible to this account", name)
         elif subnet.free_addresses < _MIN_FREE_ADDRESSES:
             fix = aws(facts.cluster.region, f"ec2 describe-network-interfaces --filters Name=subnet-id,Values={name}")

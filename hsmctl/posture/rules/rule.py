@@ -1,15 +1,25 @@
-"""A rule of the posture check, and the chapters of a report."""
+"""What a rule of the posture check consists of, and the decorators that declare one.
+
+A rule is a function in one of the modules `*_rules.py`, below `@cluster_rule(...)` or `@account_rule(...)`. The
+decorator's arguments are the fields of `PostureRule`. `judge.py` collects the rules of these modules and runs them.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Any
 
 from hsmctl.base.findings import Severity
+from hsmctl.posture.rules.observation import Observation
+
+RuleFunction = Callable[[Any, Any], Iterator[Observation]]
+"""Gets the value of the fact that the rule `needs`, and all facts of the cluster or account. Yields the findings."""
 
 
 class RuleGroup(StrEnum):
-    """The chapters of a report; the value begins the ids of its rules."""
+    """The chapters of a report. Each value is the prefix of the ids of the chapter's rules."""
 
     AVAILABILITY = "AV"
     BACKUP = "BK"
@@ -22,7 +32,7 @@ class RuleGroup(StrEnum):
 
     @property
     def heading(self) -> str:
-        """The heading of its chapter."""
+        """The chapter's heading."""
         return _HEADINGS[self]
 
 
@@ -40,25 +50,40 @@ _HEADINGS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PostureRule:
-    """One rule."""
+    """A requirement of the audit: its texts, the facts that it needs, and the function that judges them."""
 
     rule_id: str
+    """The prefix of a `RuleGroup` and a number, such as NW-01. Waivers and scripts name it, so it never changes."""
     severity: Severity
     says: str
-    """The requirement."""
+    """The requirement, as a sentence with "should"."""
     why: str
-    """The consequence if it is broken."""
-    fix: str
-    """The next command; CLUSTER stands for the cluster's id. Empty if the check always names its own."""
+    """What can happen if the requirement is not met."""
+    fix: str = ""
+    """The next step for a failed finding that has no fix of its own; empty if every one has."""
     basis: str
-    """The source of the requirement."""
+    """The guides and standards that the requirement comes from, separated by semicolons."""
+    needs: str
+    """The field of `ClusterFacts` or `AccountFacts` to judge. If that fact could not be read, the rule is unknown."""
+    also_needs: tuple[str, ...] = ()
+    """Other facts to read for the rule. The function itself must handle one that could not be read."""
+    is_about_account: bool = False
+    """Whether the rule is judged once for the account, and not for each cluster."""
+    listed_after: str = ""
+    """The id of the rule that this one follows in lists; empty for the order of the ids."""
+    judge: RuleFunction
 
     @property
     def group(self) -> RuleGroup:
-        """The chapter that it belongs to."""
+        """The chapter that the rule belongs to."""
         return RuleGroup(self.rule_id.partition("-")[0])
 
 
-def rule(rule_id: str, severity: Severity, says: str, why: str, fix: str, basis: str) -> PostureRule:
-    """A rule, with its parts in the order in which people read them."""
-    return PostureRule(rule_id=rule_id, severity=severity, says=says, why=why, fix=fix, basis=basis)
+def cluster_rule(rule_id: str, severity: Severity, **fields: Any) -> Callable[[RuleFunction], PostureRule]:  # noqa: ANN401 - fields of a rule
+    """Return a decorator that replaces a function by a rule that is judged for each cluster, by its `ClusterFacts`."""
+    return lambda judge: PostureRule(rule_id=rule_id, severity=severity, judge=judge, **fields)
+
+
+def account_rule(rule_id: str, severity: Severity, **fields: Any) -> Callable[[RuleFunction], PostureRule]:  # noqa: ANN401 - fields of a rule
+    """Return a decorator that replaces a function by a rule that is judged once, by the `AccountFacts`."""
+    return lambda judge: PostureRule(rule_id=rule_id, severity=severity, judge=judge, is_about_account=True, **fields)

@@ -162,7 +162,7 @@ def _cluster_objects(cluster: Cluster) -> _RawObjects:
         yield ObjectKind.HSM, hsm.hsm_id, {"state": hsm.state, "zone": hsm.zone, "type": hsm.hsm_type}
 
 
-def _policies(report: CoverageReport) -> _RawObjects:
+def _policy_objects(report: CoverageReport) -> _RawObjects:
     evidence = report.evidence
     for user in evidence.users or ():
         values = {"role": user.role, "MFA": user.mfa or "off", "approver": user.quorum or "no", "locked": user.locked}
@@ -231,7 +231,7 @@ _ACCOUNT_SOURCES = (
 )
 _CLUSTER_SOURCES = (
     _Source("cluster", (ObjectKind.CLUSTER, ObjectKind.HSM), _cluster_objects),
-    _Source("policies", (ObjectKind.USER, ObjectKind.APPROVALS, ObjectKind.MTLS), _policies),
+    _Source("policies", (ObjectKind.USER, ObjectKind.APPROVALS, ObjectKind.MTLS), _policy_objects),
     _Source("sharing", (ObjectKind.BACKUPS, ObjectKind.BACKUP), _backup_objects),
     _Source("network", (ObjectKind.NETWORK_RULE,), _network_objects),
 )

@@ -13,12 +13,14 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from hsmctl.base.command import Command
+from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import shell_word
 from hsmctl.posture.rules.aws_commands import arn, aws, json_word, policy_word
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.log_rules import LEAST_KEPT, how_long
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.records import Trail
+from hsmctl.posture.rules.rule import account_rule
 
 _MAX_SILENCE = timedelta(days=1)
 """How long a trail may deliver nothing before it is unknown whether it works."""
@@ -32,7 +34,15 @@ _OPERATORS: Mapping[str, Callable[[str, str], bool]] = {
 }
 
 
-def recording(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "LG-01",
+    Severity.CRITICAL,
+    says="a CloudTrail trail should record the region's management events",
+    why="after 90 days there is no record of who changed or deleted a cluster",
+    basis="CIS AWS 4.1 (v6.0); AWS FSBP CloudTrail.1; PCI DSS 10.2",
+    needs="trails",
+)
+def check_trail_delivery(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
     """Check that a trail records and delivers the changes in CloudHSM (LG-01)."""
     findings = [_judge_delivery(trail, facts) for trail in trails]
     passed = [finding for finding in findings if finding.outcome is PostureOutcome.KEPT]
@@ -135,7 +145,15 @@ def _create_trail_commands(facts: AccountFacts) -> str:
     )
 
 
-def validated(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "LG-02",
+    Severity.MEDIUM,
+    says="CloudTrail log file validation should be enabled",
+    why="an attacker could edit the log files undetected",
+    basis="CIS AWS 4.2 (v6.0); AWS FSBP CloudTrail.4",
+    needs="trails",
+)
+def check_trail_validation(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
     """Check that a trail has log file validation, and delivers its digest files (LG-02)."""
 
     def judge_trail(trail: Trail) -> Observation:
@@ -150,7 +168,15 @@ def validated(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observat
     return _judge_recording_trails(trails, facts, judge_trail)
 
 
-def trail_kept(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "LG-03",
+    Severity.MEDIUM,
+    says="CloudTrail logs should be kept for at least a year",
+    why="older events cannot be investigated",
+    basis="PCI DSS 10.5.1; NIST SP 800-53 AU-11",
+    needs="trails",
+)
+def check_trail_retention(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
     """Check that CloudTrail's logs are kept for a year (LG-03)."""
 
     def judge_trail(trail: Trail) -> Observation:
@@ -196,7 +222,15 @@ def _expiry_days(rule: Mapping[str, Any], now: datetime) -> int | None:
     return days
 
 
-def encrypted(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+@account_rule(
+    "LG-10",
+    Severity.LOW,
+    says="CloudTrail logs should be encrypted with a KMS key",
+    why="access to the bucket is enough to read them",
+    basis="AWS FSBP CloudTrail.2",
+    needs="trails",
+)
+def check_trail_encryption(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
     """Check that a trail encrypts its log files with a KMS key (LG-10)."""
 
     def judge_trail(trail: Trail) -> Observation:

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.evidence import Ok
+from hsmctl.base.findings import Severity
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER, PASSWORD_SOURCE
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.client_check import certificate_command
@@ -22,6 +23,7 @@ from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest, 
 from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role, Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.rule import cluster_rule
 from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -33,7 +35,16 @@ _REQUIRED_QUORUMS = {QuorumTopic.QUORUM: "changes to quorum values", QuorumTopic
 _ADVISED_QUORUM = 2
 
 
-def admins(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "US-01",
+    Severity.HIGH,
+    says="there should be at least two admins",
+    why="if the only admin is locked or lost, nobody can manage users, and AWS cannot help",
+    fix=Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": "admin"}),
+    basis="CloudHSM user guide, best practices for HSM users",
+    needs="policies",
+)
+def check_admin_count(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that two admins can log in (US-01)."""
     if report.evidence.users is None:
         yield _unread_finding(report)
@@ -112,7 +123,15 @@ def _enrol_mfa_command(user: HsmUser, report: CoverageReport, facts: ClusterFact
     return _with_admin_options(command, report, facts, _user_bundle(report, f"mfa-{user.name}")) + caution
 
 
-def quorum(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "US-02",
+    Severity.HIGH,
+    says="user and quorum changes should require approval by at least two admins",
+    why="one person alone can create users and reset passwords",
+    basis="CloudHSM user guide, quorum authentication; PCI DSS 3.7.6; NIST SP 800-53 AC-5",
+    needs="policies",
+)
+def check_quorums(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that changes to users and to quorum values need approvals (US-02).
 
     The service `quorum` is reported first, because the value of `user` may never exceed its value.
@@ -142,7 +161,15 @@ def _quorum_step(topic: QuorumTopic, report: CoverageReport, facts: ClusterFacts
     return _with_admin_options(command, report, facts, bundle) + "  # no admin can then make such a change alone"
 
 
-def spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "US-03",
+    Severity.HIGH,
+    says="there should be at least one more approver than the largest quorum value",
+    why="if one approver is lost, users can never be changed again",
+    basis="CloudHSM user guide, best practices for HSM users",
+    needs="policies",
+)
+def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that there are more approvers than the largest quorum value (US-03)."""
     users, values = report.evidence.users, report.evidence.values
     if users is None or values is None:
@@ -160,7 +187,17 @@ def spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obse
         yield broken(says, fix=_add_approver_command(report, facts, needed + 1))
 
 
-def second_factor(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "US-04",
+    Severity.HIGH,
+    says="admins should use MFA",
+    why="a stolen password is enough to manage all users",
+    basis="CloudHSM user guide, MFA for users; NIST SP 800-53 IA-2(1); PCI DSS 8.4",
+    needs="policies",
+    # Fixes are printed in this order. MFA comes before the quorum, which would have to approve each enrolment.
+    listed_after="US-01",
+)
+def check_admin_mfa(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that every admin has MFA on every HSM (US-04)."""
     if report.evidence.users is None:
         return iter((_unread_finding(report),))
@@ -181,7 +218,15 @@ def second_factor(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obser
     return or_kept(findings, f"all {len(admin_users)} admins have MFA")
 
 
-def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "US-05",
+    Severity.MEDIUM,
+    says="no user should be locked",
+    why="someone may be guessing passwords, or an application has a wrong one",
+    basis="NIST SP 800-53 AC-2(3), AC-7",
+    needs="policies",
+)
+def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that no user is locked on any HSM (US-05)."""
     if report.evidence.users is None:
         return iter((_unread_finding(report),))
@@ -225,7 +270,16 @@ def _may_have_key_store(facts: ClusterFacts) -> bool:
     return any(store.cluster_id == facts.cluster.cluster_id for store in status_facts.stores.value)
 
 
-def crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "US-06",
+    Severity.LOW,
+    says="duties should be divided among several crypto users",
+    why="one password gives access to all keys",
+    fix=Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": "crypto-user"}),
+    basis="CloudHSM user guide, best practices for HSM users",
+    needs="policies",
+)
+def check_crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that there is more than one crypto user, not counting the user of KMS (US-06)."""
     if report.evidence.users is None:
         yield _unread_finding(report)
@@ -252,7 +306,15 @@ def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
     return joined(" && ", commands) + "  # hosts without a certificate, and KMS, can then no longer connect"
 
 
-def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+@cluster_rule(
+    "CR-05",
+    Severity.MEDIUM,
+    says="client certificates (mTLS) should be required",
+    why="a stolen password is enough to use keys from any host that reaches the HSMs",
+    basis="CloudHSM user guide, mutual TLS; NIST SP 800-53 IA-3",
+    needs="policies",
+)
+def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that mutual TLS is enforced (CR-05)."""
     evidence = report.evidence
     if facts.cluster.hsm_type == _TYPE_WITHOUT_MTLS:

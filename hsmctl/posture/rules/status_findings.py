@@ -1,0 +1,42 @@
+"""Converts the problems that `hsmctl status` reports to findings of posture rules, so that both commands agree."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.posture.rules.observation import Observation, PostureOutcome
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
+
+_OUTCOMES = {
+    StatusSeverity.CRITICAL: PostureOutcome.BROKEN,
+    StatusSeverity.WARNING: PostureOutcome.BROKEN,
+    StatusSeverity.UNKNOWN: PostureOutcome.UNKNOWN,
+    StatusSeverity.PENDING: PostureOutcome.UNKNOWN,
+    StatusSeverity.OK: PostureOutcome.KEPT,
+}
+
+
+def findings_from_status(status: ClusterStatus, *topics: StatusTopic, default: Observation) -> Iterator[Observation]:
+    """Yield a finding for each line of the status about these topics, or `default` if there is no such line."""
+    problems = [problem for problem in status.findings if problem.topic in topics]
+    if not problems:
+        yield default
+    for problem in problems:
+        yield Observation(
+            outcome=_outcome(problem),
+            says=problem.says,
+            about=problem.about,
+            fix=str(problem.remedy.fix),
+            grade=problem.grade,
+            at=problem.as_of,
+            mild=problem.severity is StatusSeverity.WARNING,
+        )
+
+
+def _outcome(problem: Problem) -> PostureOutcome:
+    """Return the outcome for a problem. A new HSM stays unknown, or the rule would pass on the other HSMs' word."""
+    is_just_restored = problem.topic is StatusTopic.BACKUP and problem.severity is StatusSeverity.PENDING
+    if problem.cause is Cause.PARKED or (is_just_restored and problem.cause is Cause.MISSING):
+        return PostureOutcome.NOT_APPLICABLE
+    return _OUTCOMES[problem.severity]
