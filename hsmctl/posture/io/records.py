@@ -66,13 +66,14 @@ class AwsAccountRecords(Service):
                 selectors = client.get_event_selectors(TrailName=name)
         except Denied as error:
             return replace(trail, unread=str(error))
+        log_group = raw.get("CloudWatchLogsLogGroupArn", "")
+        if status.get("LatestCloudWatchLogsDeliveryError"):
+            log_group = ""
         return replace(
             trail,
             is_logging=bool(status.get("IsLogging")),
             selectors=selectors,
-            log_group=""
-            if status.get("LatestCloudWatchLogsDeliveryError")
-            else raw.get("CloudWatchLogsLogGroupArn", ""),
+            log_group=log_group,
             delivery_error=status.get("LatestDeliveryError", ""),
             digest_error=status.get("LatestDigestDeliveryError", ""),
             active_at=max(filter(None, map(status.get, ("LatestDeliveryTime", "StartLoggingTime"))), default=None),
@@ -106,7 +107,8 @@ class AwsAccountRecords(Service):
         with translated("cloudwatch:DescribeAlarms"):
             kinds = ["MetricAlarm", "CompositeAlarm"]
             alarm_pages = list(pages(self.aws.client("cloudwatch").describe_alarms, AlarmTypes=kinds))
-        plain, composite = ([raw for page in alarm_pages for raw in page.get(f"{kind}s", ())] for kind in kinds)
+        plain = [raw for page in alarm_pages for raw in page.get("MetricAlarms", ())]
+        composite = [raw for page in alarm_pages for raw in page.get("CompositeAlarms", ())]
         read_recipient = cache(self._read_recipient)
         return tuple(
             replace(alarm, recipients=tuple(_recipients(raw, composite, read_recipient)))
@@ -117,7 +119,8 @@ class AwsAccountRecords(Service):
 
     def _read_recipient(self, arn: str) -> Recipient:
         """Find out whether a notification to this ARN would reach anybody."""
-        _, _, service, region, account, *_ = *arn.split(":"), "", "", "", ""
+        padded_parts = arn.split(":") + [""] * 4
+        service, region, account = padded_parts[2:5]
         if service in _SILENT_SERVICES:
             return Recipient(arn=arn, problem="sends no notification")
         if service != "sns":
@@ -143,11 +146,9 @@ class AwsAccountRecords(Service):
             return "is encrypted with alias/aws/sns, which CloudWatch and EventBridge cannot use"
         with translated("sns:ListSubscriptionsByTopic"):
             subscriptions = rows(sns.list_subscriptions_by_topic, "Subscriptions", TopicArn=arn)
-        return (
-            ""
-            if any(row["SubscriptionArn"].startswith("arn:") for row in subscriptions)
-            else "has no confirmed subscription"
-        )
+        if any(row["SubscriptionArn"].startswith("arn:") for row in subscriptions):
+            return ""
+        return "has no confirmed subscription"
 
     def watches(self) -> tuple[EventWatch, ...]:
         """Return the enabled EventBridge rules and the metric filters that match deletions in CloudHSM."""

@@ -42,13 +42,7 @@ def read_snapshot(path: Path) -> PostureSnapshot:
 def _parse_snapshot(data: dict[str, Any]) -> PostureSnapshot:
     """Convert the member `data` of the JSON. Raises ValueError, KeyError or TypeError if it has another form."""
     for number, item in enumerate(data["objects"], 1):
-        texts = isinstance(item["values"], dict) and (
-            item["kind"],
-            item["name"],
-            item["scope"],
-            *item["values"].values(),
-        )
-        if not texts or not all(isinstance(value, str) for value in texts):
+        if not _has_only_text(item):
             raise ValueError(f"object {number} has a value that is not text")
     return PostureSnapshot(
         account=data["account"],
@@ -57,3 +51,10 @@ def _parse_snapshot(data: dict[str, Any]) -> PostureSnapshot:
         objects=tuple(SnapshotObject(**item) for item in data["objects"]),
         unread=tuple(UnreadKind(**unread) for unread in data["unread"]),
     )
+
+
+def _has_only_text(item: dict[str, Any]) -> bool:
+    if not isinstance(item["values"], dict):
+        return False
+    texts = (item["kind"], item["name"], item["scope"], *item["values"].values())
+    return all(isinstance(text, str) for text in texts)

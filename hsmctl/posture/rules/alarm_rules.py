@@ -97,7 +97,10 @@ def _judge_metric(metric: _Metric, alarms: Sequence[MetricAlarm], facts: Cluster
         )
         for hsm in [hsm.hsm_id for hsm in cluster.active_hsms] or [""]
     ]
-    deciding = (min if metric.replicated else max)(by_hsm, key=_rank)
+    if metric.replicated:  # the best finding counts, because an alarm on any HSM is enough
+        deciding = min(by_hsm, key=_rank)
+    else:
+        deciding = max(by_hsm, key=_rank)
     if deciding.outcome is PostureOutcome.KEPT:
         names = dict.fromkeys(finding.about for finding in by_hsm if finding.outcome is PostureOutcome.KEPT)
         return kept(f"{some(list(names))} reports {metric.name}")
@@ -182,7 +185,9 @@ def _create_alarm_commands(metric: _Metric, alarms: Sequence[MetricAlarm], facts
     topic_commands = list[str]()
     if not topic:
         topic, topic_commands = _new_topic("cloudhsm-alarms", cluster.region, facts.account)
-    statistic, side = ("Maximum", "Greater") if metric.bad > metric.good else ("Minimum", "Less")
+    is_bad_when_high = metric.bad > metric.good
+    statistic = "Maximum" if is_bad_when_high else "Minimum"
+    side = "Greater" if is_bad_when_high else "Less"
     return aws(
         cluster.region,
         *topic_commands,

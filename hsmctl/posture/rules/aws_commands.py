@@ -25,7 +25,9 @@ def arn(service: str, region: str, account: str, resource: str) -> str:
         partition = "aws-us-gov"
     else:
         partition = "aws"
-    return f"arn:{partition}:{service}:{':' if service == 's3' else f'{region}:{account}'}:{resource}"
+    if service == "s3":
+        return f"arn:{partition}:s3:::{resource}"
+    return f"arn:{partition}:{service}:{region}:{account}:{resource}"
 
 
 def json_word(value: object) -> str:

@@ -94,11 +94,11 @@ def check_recent_copy(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[
     elif cluster_copies and cluster_copies[0] in elsewhere.failed:
         says = f"the newest copy, {cluster_copies[0].backup_id}, is of a backup that failed a restore test"
         yield broken(says, fix=_copy_command(elsewhere, cluster_copies[0], facts))
-    else:
-        says = (
-            f"the newest copy is of a backup from {newest.created:%Y-%m-%d}" if newest else "no other region has a copy"
-        )
+    elif newest:
+        says = f"the newest copy is of a backup from {newest.created:%Y-%m-%d}"
         yield broken(says, fix=_copy_command(elsewhere, newest, facts))
+    else:
+        yield broken("no other region has a copy", fix=_copy_command(elsewhere, None, facts))
     yield from _denied_regions_findings(elsewhere)
 
 

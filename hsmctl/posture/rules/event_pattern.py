@@ -60,12 +60,16 @@ def _matches(pattern: Mapping[str, Any] | Sequence[Any], value: object, field: s
     """Return whether a value matches part of an event pattern: an object of fields, or a list of alternatives."""
     if not isinstance(pattern, Mapping):
         return any(_matches_alternative(alternative, value, field) for alternative in pattern)
-    return isinstance(value, Mapping) and all(
-        any(_matches(alternative, value) for alternative in part)
-        if name == "$or"
-        else _matches(part, value.get(name), name)
-        for name, part in pattern.items()
-    )
+    if not isinstance(value, Mapping):
+        return False
+    for name, part in pattern.items():
+        if name == "$or":
+            is_match = any(_matches(alternative, value) for alternative in part)
+        else:
+            is_match = _matches(part, value.get(name), name)
+        if not is_match:
+            return False
+    return True
 
 
 def _matches_alternative(wanted: object, value: object, field: str) -> bool:

@@ -115,7 +115,11 @@ def met(condition: Condition, context: Context, *, wanted: bool) -> bool | None:
         if test is None:
             return None
         if value is None:
-            return name.endswith("IfExists") or (quantifier == "ForAllValues" if quantifier else "Not" in name)
+            if name.endswith("IfExists"):
+                return True
+            if quantifier:
+                return quantifier == "ForAllValues"
+            return "Not" in name
         return any(test(value, policy_value) for policy_value in filled(condition.values, context)) != ("Not" in name)
     except (KeyError, ValueError, OverflowError):
         return None

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from hsmctl.base.command import AwsCommand, joined
 from hsmctl.base.text_format import shell_word
@@ -67,12 +68,7 @@ def role_fix(role: Principal, way: Way, reach: Reach) -> str:
         else:
             who = "its caller"
         return f"{narrowing(role, way)}; requiring MFA could lock out {who}"
-    statements = [
-        {**statement, "Condition": _with_mfa(statement.get("Condition", {}))}
-        if statement.get("Effect") == "Allow"
-        else statement
-        for statement in listed(role.trust_policy["Statement"])
-    ]
+    statements = [_with_mfa(statement) for statement in listed(role.trust_policy["Statement"])]
     document = _quote_json({**role.trust_policy, "Statement": statements})
     return AwsCommand(
         f"iam update-assume-role-policy --role-name {shell_word(role.own_name)} --policy-document {document}"
@@ -116,10 +112,13 @@ def profile_fix(instance_id: str, profile_arn: str) -> str:
     return joined(" && ", steps)
 
 
-def _with_mfa(conditions: Mapping[str, Mapping[str, object]]) -> Mapping[str, object]:
-    """Return the element Condition of a statement with a condition that demands MFA."""
+def _with_mfa(statement: Mapping[str, Any]) -> Mapping[str, object]:
+    """Return a statement of a trust policy with a condition that demands MFA. A Deny statement stays as it is."""
+    if statement.get("Effect") != "Allow":
+        return statement
+    conditions = statement.get("Condition", {})
     others = {key: value for key, value in conditions.get("Bool", {}).items() if key.lower() != _MFA.lower()}
-    return {**conditions, "Bool": {**others, _MFA: "true"}}
+    return {**statement, "Condition": {**conditions, "Bool": {**others, _MFA: "true"}}}
 
 
 def _deny_command(user: Principal, name: str, actions: Sequence[str], resources: Sequence[str]) -> str:

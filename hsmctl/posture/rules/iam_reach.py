@@ -333,8 +333,9 @@ class Reach:
         for means, (targets, can_take_over) in self._takeovers(able).items():
             for actor in self.principals if means == ASSUME else self._iam_writers:
                 if ways[actor.name].verdict != YES and (means != _JOIN_GROUP or actor.kind == "user"):
-                    candidates = (target for target in self._candidates(actor, means, targets) if target is not actor)
-                    any(offer(actor, means, target, can_take_over(actor, target)) for target in candidates)
+                    for target in self._candidates(actor, means, targets):
+                        if target is not actor and offer(actor, means, target, can_take_over(actor, target)):
+                            break
         return list(improved.values())
 
 

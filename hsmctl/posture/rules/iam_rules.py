@@ -121,18 +121,15 @@ def check_console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator
 )
 def check_access_key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
     """Check that no active access key is older than 90 days (IA-03)."""
-    findings = (
-        broken(
-            f"an access key of {user.name} is {(facts.at - created).days} days old",
-            f"user/{user.name}",
-            f"move whatever uses the key of {user.name} to a role or a new key, then deactivate the old key",
-        )
-        if created
-        else unknown(f"the credential report has no date for an access key of {user.name}", f"user/{user.name}")
-        for user in users
-        for created in user.keys_since
-        if created is None or facts.at - created > _MAX_KEY_AGE
-    )
+    findings = []
+    for user in users:
+        about = f"user/{user.name}"
+        for created in user.keys_since:
+            if created is None:
+                findings.append(unknown(f"the credential report has no date for an access key of {user.name}", about))
+            elif (age := facts.at - created) > _MAX_KEY_AGE:
+                fix = f"move whatever uses the key of {user.name} to a role or a new key, then deactivate the old key"
+                findings.append(broken(f"an access key of {user.name} is {age.days} days old", about, fix))
     key_count = sum(len(user.keys_since) for user in users)
     return _add_report_time(
         or_kept(findings, f"{counted(key_count, 'access key')}, none older than {_MAX_KEY_AGE.days} days"), users
@@ -289,11 +286,10 @@ def _unreported_user_findings(users: Sequence[IamUser], facts: AccountFacts) -> 
 def _add_report_time(findings: Iterator[Observation], users: Sequence[IamUser]) -> Iterator[Observation]:
     """Add the time of the credential report to the findings, unless IAM has just written that report."""
     report_time = users[0].reported if users else None
+    if report_time is None:
+        return findings
     return (
-        replace(finding, at=report_time, says=f"{finding.says} (as of {report_time:%H:%M} UTC)")
-        if report_time
-        else finding
-        for finding in findings
+        replace(finding, at=report_time, says=f"{finding.says} (as of {report_time:%H:%M} UTC)") for finding in findings
     )
 
 
@@ -335,7 +331,12 @@ def _protected_resources(
             arn = evaluator.arn(service, f"cluster/{name}")
             keys = tag_keys("resource", tags.get(name, {}))
             may_tag = evaluator.may(principal, "cloudhsm:TagResource", [Resource(arn, keys)])
-            yield Resource(arn, {"aws:resourcetag/": Chosen.FREELY} if may_tag == YES else {} if may_tag else keys)
+            if may_tag == YES:
+                yield Resource(arn, {"aws:resourcetag/": Chosen.FREELY})
+            elif may_tag:  # it may be able to change the tags, so their values are unknown
+                yield Resource(arn)
+            else:
+                yield Resource(arn, keys)
         if action == "cloudhsm:DeleteHsm":  # it has no resource-level permissions, so a denial for clusters misses it
             yield Resource("*", tag_keys("resource", {}))
 
@@ -372,12 +373,9 @@ class _Rights:
                 verdict := min(way.verdict, other_ways[principal.name].verdict, self.reach.trust.exposed(principal))
             ) == YES:
                 fix = self._fix(principal, ways, actions, is_program=principal.name in programs)
-                stops_program = principal.name in programs and begins_with_aws(fix)
-                note = (
-                    "; it has no MFA device, so the next command stops any program that does this"
-                    if stops_program
-                    else ""
-                )
+                note = ""
+                if principal.name in programs and begins_with_aws(fix):
+                    note = "; it has no MFA device, so the next command stops any program that does this"
                 findings.append(broken(f"{principal.name} can {what}: {_describe_way(way)}{note}", principal.name, fix))
             elif verdict:
                 findings.append(

@@ -8,7 +8,7 @@ into it. A verdict is YES, NO (which is false) or unknown; the `min` of verdicts
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from hsmctl.posture.rules.iam_access import (
@@ -117,11 +117,9 @@ class Trust:
         )
         for pattern in (value for test in tests for value in test.values):
             if pattern not in self._principals_by_pattern:
-                candidates = (
-                    self._principals.values()
-                    if {"*", "?"} & set(pattern)
-                    else filter(None, [self._find_principal(pattern)])
-                )
+                candidates: Iterable[Principal] = self._principals.values()
+                if "*" not in pattern and "?" not in pattern:
+                    candidates = filter(None, [self._find_principal(pattern)])
                 self._principals_by_pattern[pattern] = [
                     principal for principal in candidates if like(principal.arn, pattern)
                 ]

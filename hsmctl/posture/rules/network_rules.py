@@ -23,7 +23,9 @@ from hsmctl.posture.rules.facts import ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.posture.rules.rule import cluster_rule
 
-_HSM_PORTS = _FIRST_PORT, _LAST_PORT = min(PORTS), max(PORTS)
+_FIRST_PORT = min(PORTS)
+_LAST_PORT = max(PORTS)
+_HSM_PORTS = (_FIRST_PORT, _LAST_PORT)
 _MIN_FREE_ADDRESSES = 2
 _AUTHORIZE = "authorize-security-group-ingress"
 _REVOKE = "revoke-security-group-ingress"

@@ -45,14 +45,12 @@ _OPERATORS: Mapping[str, Callable[[str, str], bool]] = {
 def check_trail_delivery(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
     """Check that a trail records and delivers the changes in CloudHSM (LG-01)."""
     findings = [_judge_delivery(trail, facts) for trail in trails]
+    if not findings:
+        yield broken(f"no trail covers {facts.region}", fix=_create_trail_commands(facts))
+        return
     passed = [finding for finding in findings if finding.outcome is PostureOutcome.KEPT]
     undecided = [finding for finding in findings if finding.outcome is not PostureOutcome.BROKEN]
-    yield from (
-        passed
-        or undecided
-        or findings
-        or (broken(f"no trail covers {facts.region}", fix=_create_trail_commands(facts)),)
-    )
+    yield from passed or undecided or findings
 
 
 def _judge_delivery(trail: Trail, facts: AccountFacts) -> Observation:
@@ -91,7 +89,8 @@ def records(trail: Trail) -> bool:
 
 def _selects_changes(trail: Trail) -> bool:
     """Return whether the trail's selectors include changes in CloudHSM. No selectors mean all management events."""
-    plain, advanced = (trail.selectors.get(kind) or () for kind in ("EventSelectors", "AdvancedEventSelectors"))
+    plain = trail.selectors.get("EventSelectors") or ()
+    advanced = trail.selectors.get("AdvancedEventSelectors") or ()
     return (
         not (plain or advanced)
         or any(
@@ -106,10 +105,8 @@ def _field_matches(selector: Mapping[str, Any]) -> bool:
     """Return whether a change in CloudHSM meets one field selector of an advanced event selector."""
     if (value := _CHANGE_EVENT.get(selector["Field"])) is None:
         return False
-    wanted, excluded = (
-        [test(value, text) for name, test in _OPERATORS.items() for text in selector.get(f"{prefix}{name}", ())]
-        for prefix in ("", "Not")
-    )
+    wanted = [test(value, text) for name, test in _OPERATORS.items() for text in selector.get(name, ())]
+    excluded = [test(value, text) for name, test in _OPERATORS.items() for text in selector.get(f"Not{name}", ())]
     return any(wanted or [True]) and not any(excluded)
 
 

@@ -171,11 +171,13 @@ def _quorum_step(topic: QuorumTopic, report: CoverageReport, facts: ClusterFacts
 )
 def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that there are more approvers than the largest quorum value (US-03)."""
-    users, values = report.evidence.users, report.evidence.values
+    users = report.evidence.users
+    values = report.evidence.values
     if users is None or values is None:
         yield _unread_finding(report)
         return
-    needed, usable_approvers = largest(values), approvers(_usable_users(users))
+    needed = largest(values)
+    usable_approvers = approvers(_usable_users(users))
     if disputed(values):
         yield unknown(f"the quorum value for {', '.join(disputed(values))} differs between HSMs")
     elif not needed:
@@ -233,23 +235,19 @@ def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[
     sentence_by_user = {
         finding.name: finding.sentence for finding in report.findings if finding.kind is EvidenceKind.USER
     }
-    locked_findings = (
-        broken(
-            sentence_by_user[user.name]
-            if user.locked != "true" and user.name in sentence_by_user
-            else f"user {user.name} is locked",
-            about=user.name,
-            fix=_with_admin_options(
-                _unlock_command(user, facts), report, facts, _later_user_bundle(report, f"unlock-{user.name}")
-            ),
-        )
-        for user in report.evidence.users
-        if user.locked == "inconsistent" or Trouble.LOCKED in user.troubles
-    )
+    findings = []
+    for user in report.evidence.users:
+        if user.locked == "inconsistent" or Trouble.LOCKED in user.troubles:
+            says = f"user {user.name} is locked"
+            if user.locked != "true":
+                says = sentence_by_user.get(user.name, says)
+            bundle = _later_user_bundle(report, f"unlock-{user.name}")
+            fix = _with_admin_options(_unlock_command(user, facts), report, facts, bundle)
+            findings.append(broken(says, user.name, fix))
     unreported_names = (user.name for user in report.evidence.users if user.locked == "unknown")
-    unknown_findings = (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unreported_names)
+    findings += (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unreported_names)
     users_in_use = [user for user in report.evidence.users if not user.is_retired]
-    return or_kept((*locked_findings, *unknown_findings), f"none of {len(users_in_use)} users is locked")
+    return or_kept(findings, f"none of {len(users_in_use)} users is locked")
 
 
 def _unlock_command(user: HsmUser, facts: ClusterFacts) -> Command:
@@ -290,8 +288,10 @@ def check_crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[
         create = _create_user_command(Role.CRYPTO_USER).changed(options={"--sink": PASSWORD_SOURCE, "--save": True})
         fix = _with_admin_options(create, report, facts, _later_user_bundle(report, "crypto-user"))
         yield broken(f"{names[0]} is the only crypto user", fix=fix)
+    elif names:
+        yield kept(f"{len(names)} crypto users")
     else:
-        yield kept(f"{len(names)} crypto users") if names else not_applicable("there is no crypto user")
+        yield not_applicable("there is no crypto user")
 
 
 def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
