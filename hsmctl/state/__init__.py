@@ -1,11 +1,18 @@
-"""What hsmctl stores between commands.
+"""Stores what hsmctl must know between commands.
 
-- The *journal* records every change, and a *lock* keeps two changes of one cluster apart.
-- The journal's *summary* has what commands still need of it (`change/rules/summary.py`); it can be made again.
+- The *journal* records every change, and a *lock* keeps two processes from changing one cluster at once.
+
+- The journal's *summary* is the small part of it that most commands need (`change/rules/summary.py`). It is a cache,
+which can be rebuilt from the records.
+
 - A *hold* blocks deletions in a cluster until an operator releases it.
-- The *history* has earlier sync checks and observations (`rules/observation.py`); see `remember.py` and `recall.py`.
-- *Initializations* say how far each new cluster has come, and *logins* which passwords were refused.
 
-`LocalState` keeps all of it in this machine's state folder. If the context names a team's S3 bucket, `SharedState`
-keeps it there. Services reach either through the connection, as `connection.journal` or `connection.history`.
+- The *history* has earlier sync checks and *observations*: what each command could see of a cluster, and what was wrong
+there (`rules/observation.py`). `remember.py` writes observations and `recall.py` reads them.
+
+- *Initializations* say how far the set-up of each new cluster has come, and *logins* which passwords were refused.
+
+`LocalState` keeps all of it in this machine's state folder. If the context (the settings in use) names a team's S3
+bucket, `SharedState` keeps it there. Services reach either through the connection, as `connection.journal` or
+`connection.history`.
 """

@@ -1,4 +1,12 @@
-"""The entries of the shared journal in this machine's copy."""
+"""Reads and stores this machine's copy of the entries of a team's shared journal.
+
+The shared journal is a series of numbered objects in S3, the *entries*; each has records of changes. `EntryLog` copies
+them into a local SQLite file (`StateCopy`), so that it downloads each only once, can read them during an outage, and
+notices if the bucket loses one.
+
+The copy need not begin with entry 1. A new machine starts from the bucket's summary of, say, 900 entries, and copies
+only entry 900 and later ones. Older entries are added when a command needs them.
+"""
 
 from __future__ import annotations
 
@@ -20,19 +28,20 @@ from hsmctl.state.rules.chain import (
 
 _EVERY_ENTRY = f"{ENTRIES}*"
 _HIGHEST_NUMBER = 10**10 - 1
-_FIRST = "first copied entry"
+_FIRST_ENTRY_NOTE = "first copied entry"
+"""The name of the note that stores the number at which the copy begins."""
 
 
 class EntryCopy:
-    """Reads the copied entries a few at a time, and knows where a copy begins that began with a summary."""
+    """The copied entries. They are read in pages, so that a long journal need not fit in memory."""
 
     def __init__(self, copy: StateCopy) -> None:
         self._copy = copy
 
     @property
     def first(self) -> int:
-        """Return the number of the oldest entry that was asked for."""
-        return int(self._copy.note(_FIRST) or 1)
+        """The number of the entry at which the copy begins; older entries have not been downloaded."""
+        return int(self._copy.note(_FIRST_ENTRY_NOTE) or 1)
 
     def numbers(self) -> set[int]:
         """Return the numbers of the copied entries."""
@@ -60,26 +69,33 @@ class EntryCopy:
         return last_digest
 
     def lost_in(self, bodies: Mapping[int, bytes]) -> dict[int, str]:
-        """Return the copied entries that these others lack at their end, or have with other content."""
+        """Compare the bucket's entries with the copy, and return a message by number for each loss.
+
+        An entry is reported if its content differs, or if the bucket's journal ends before the copy does. The hashes in
+        the bucket cannot reveal that its newest entries were deleted; only a copy can.
+
+        Args:
+            bodies: The contents of all entries in the bucket, by number.
+        """
         problems = {}
-        other_last = max(bodies, default=0)
+        last_in_bucket = max(bodies, default=0)
         for page in self.pages(1):
             for number, body in page.items():
-                if number > other_last:
-                    problems[other_last + 1] = missing_text(other_last + 1, number)
+                if number > last_in_bucket:
+                    problems[last_in_bucket + 1] = missing_text(last_in_bucket + 1, number)
                 elif bodies.get(number, body) != body:
                     problems[number] = f"entry {number} differs from this machine's copy"
         return problems
 
     def extend_back(self, first: int, objects: Mapping[str, BucketObject]) -> None:
         """Add older entries, after which the copy begins with the entry `first`."""
-        self._copy.keep(objects, notes={_FIRST: str(first)})
+        self._copy.keep(objects, notes={_FIRST_ENTRY_NOTE: str(first)})
 
     def complete(self, objects: Mapping[str, BucketObject]) -> None:
-        """Of all entries of the bucket, add those that the copy lacks."""
+        """Add the entries that the copy lacks, and keep those it has. `objects` are all entries of the bucket."""
         copied_keys = self._copy.versions(_EVERY_ENTRY)
         self.extend_back(1, {key: stored for key, stored in objects.items() if key not in copied_keys})
 
     def replace(self, objects: Mapping[str, BucketObject]) -> None:
-        """Keep all entries of the bucket instead of the copied ones."""
-        self._copy.keep(objects, instead_of=_EVERY_ENTRY, notes={_FIRST: "1"})
+        """Replace the copied entries with `objects`, which are all entries of the bucket."""
+        self._copy.keep(objects, instead_of=_EVERY_ENTRY, notes={_FIRST_ENTRY_NOTE: "1"})

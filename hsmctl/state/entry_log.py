@@ -1,10 +1,13 @@
-"""Reads and adds the numbered entries of the shared journal.
+"""Reads and appends the numbered entries of a team's shared journal in S3, for `SharedJournal`.
 
-An entry is written only if its number is still free. So all machines see the same order whatever their clocks say, and
-a writer has read every entry before its own.
+An *entry* is one object. It has journal records, or *documents*: named texts such as a hold. An entry is written only
+if its number is still free: if two machines both try number 42, one fails, reads the other's entry and tries 43. So all
+machines see the same order whatever their clocks say, and a writer has read every entry before its own.
 
-A machine without a copy begins with the bucket's summary. Its copy then lacks the older entries until a command asks
-for their records.
+Each machine keeps a *copy* of the entries in its state folder, and a queue of those that it could not send yet. A
+`Chain` is the result of reading the entries in order and checking their hashes; its stored form is the *summary*. A
+machine without a copy begins with the bucket's summary, and downloads older entries only when a command asks for their
+records.
 """
 
 from __future__ import annotations
@@ -40,11 +43,11 @@ from hsmctl.state.shared_summary import SharedSummary
 _TRIES = 50
 _OLDER_AT_ONCE = 200
 _STORED_EVERY = 5000
-"""A command that runs out of time on a long journal leaves its progress to the next, after this many entries."""
+"""The summary is stored after this many entries, so that a command that times out saves its progress."""
 
 
 class EntryLog:
-    """The entries in the bucket, this machine's copy of them, and those it has not sent; any thread may use it."""
+    """The entries in the bucket, this machine's copy of them, and its unsent entries. It is thread-safe."""
 
     def __init__(self, bucket: BucketAccess, copy: StateCopy) -> None:
         self._bucket = bucket
@@ -52,7 +55,7 @@ class EntryLog:
         self._entries = EntryCopy(copy)
         self._summary = SharedSummary(bucket, copy)
         self._lock = RLock()
-        self._loaded: Chain | None = None
+        self._loaded_chain: Chain | None = None
         self._last_version = ""
         self._pulls_begun = 0
         self._pulls_done = 0
@@ -60,15 +63,17 @@ class EntryLog:
         self._has_sought_summary = False
 
     def summary(self) -> Summary:
-        """The summary of the records as last read, and of the unsent ones."""
+        """Return the summary of the records as last read, including the unsent ones."""
         with self._lock:
             return self._chain.summarizer.summary_with(self._unsent_records())
 
     def records(self, since: datetime | None = None) -> Iterator[Record]:
-        """The records that `Journal.records` describes, as last read, then the unsent ones.
+        """Return the records as last read, followed by the unsent ones.
 
-        Raises:
-            BucketFailed: the copy lacks older entries, and they cannot be read.
+        Raises BucketFailed if the copy lacks older entries and they cannot be downloaded.
+
+        Args:
+            since: Lets the result leave out older records, as in `Journal.records`; None returns all.
         """
         with self._lock:
             first = self._chain.summarizer.first_position(since) if since else 1
@@ -79,18 +84,18 @@ class EntryLog:
             return itertools.chain(sent_records, self._unsent_records())
 
     def summary_records(self) -> list[Record]:
-        """The records of the operations in the summary, then the unsent ones; the bucket is not asked."""
+        """Return the records of the summary's operations, then the unsent ones, without asking the bucket."""
         with self._lock:
             return [*self._chain.summarizer.operation_records(), *self._unsent_records()]
 
     def documents(self) -> dict[str, str]:
-        """The documents as last read, with the unsent changes."""
+        """Return the text of each document by name, as last read and with the unsent changes applied."""
         with self._lock:
             changes = {name: text for entry in self.unsent() for name, text in entry.documents.items()}
             return {name: text for name, text in (self._chain.documents | changes).items() if text is not None}
 
     def machines(self) -> tuple[MachineChain, ...]:
-        """The machines that have written entries; if the summary has left some out, all entries are read."""
+        """Return the machines that have written entries. If the summary lacks some, all entries are read."""
         with self._lock:
             if not self._chain.has_all_machines:
                 with self._bucket.optional("only the machines that wrote last are listed"):
@@ -100,34 +105,36 @@ class EntryLog:
             return tuple(self._chain.machines.values())
 
     def unsent(self) -> list[SharedEntry]:
-        """The entries that only this machine has."""
+        """Return the queued entries that are not known to have reached the bucket."""
         with self._lock:
             queued = map(parse_entry, self._copy.unsent(ENTRIES).values())
             return [entry for entry in queued if entry and entry.entry_id not in self._chain.ids]
 
     def pull(self) -> None:
-        """Read the new entries. Threads that wait for each other share a read that began after they asked.
+        """Download the new entries.
 
-        Raises:
-            Conflict: the journal is damaged.
+        Threads share the work: one that had to wait for the lock skips its own read if another read began after its
+        call and has succeeded. An earlier read does not count, because it may have missed an entry.
+
+        Raises Conflict if the journal is damaged.
         """
-        asked = self._pulls_begun
+        pulls_before_call = self._pulls_begun
         with self._lock:
-            if self._pulls_done <= asked:
+            if self._pulls_done <= pulls_before_call:
                 self._pulls_begun += 1
                 try:
                     self._read_new()
                 except BucketFailed:
-                    self._follow_copy()
+                    self._reload_if_copy_grew()
                     raise
                 self._pulls_done = self._pulls_begun
             if problems := self._chain.problems:
-                raise self._damaged(problems[min(problems)])
+                raise self._damage_error(problems[min(problems)])
             self._store_summary()
 
     @contextmanager
     def running_change(self) -> Iterator[None]:
-        """Store the summary when the context ends, instead of after each of the entries that are sent in it."""
+        """Store the summary once, when the `with` block ends, instead of after each entry that is sent in it."""
         with self._lock:
             self._running_changes += 1
         try:
@@ -144,10 +151,10 @@ class EntryLog:
     def flush(self) -> None:
         """Send the queued entries, in order."""
         with self._lock:
-            for place, body in self._copy.unsent(ENTRIES).items():
+            for queue_id, body in self._copy.unsent(ENTRIES).items():
                 if entry := parse_entry(body):
                     self.send(entry)
-                self._copy.mark_sent([place])
+                self._copy.mark_sent([queue_id])
 
     def send(self, entry: SharedEntry) -> None:
         """Add an entry under the next free number, unless the journal has it already."""
@@ -160,9 +167,10 @@ class EntryLog:
         raise Unreachable(f"shared state {self._bucket.url}", "too many machines are writing to it", "try again")
 
     def verify(self) -> tuple[Chain, list[Record]]:
-        """Read all entries again from the bucket, and make the summaries again of them; returns their records too.
+        """Download all entries again, check their hashes, and rebuild the local and the shared summary.
 
-        Differences from this machine's copy are problems of the returned chain.
+        Returns the verified chain and all records. Differences from this machine's copy are among the chain's
+        `problems`.
         """
         with self._lock:
             objects = self._read_all()
@@ -178,24 +186,24 @@ class EntryLog:
             return verified, [record for entry in entries for record in stamped(entry)]
 
     def replace_copy(self) -> dict[str, str]:
-        """Make the copy equal to the bucket; returns the documents that only the old copy had."""
+        """Make the copy equal to the bucket, and return the documents that only the old copy had."""
         with self._lock:
-            before = self._chain.documents
+            old_documents = self._chain.documents
             self._entries.replace(self._read_all())
             self._discard_summary()
-            now = self._chain.documents
-            return {name: text for name, text in before.items() if name not in now}
+            new_documents = self._chain.documents
+            return {name: text for name, text in old_documents.items() if name not in new_documents}
 
     @property
     def _chain(self) -> Chain:
-        if self._loaded is None:
-            self._loaded = self._load()
-            last = entry_key(self._loaded.last)
+        if self._loaded_chain is None:
+            self._loaded_chain = self._load()
+            last = entry_key(self._loaded_chain.last)
             self._last_version = self._copy.versions(last).get(last, "")
-        return self._loaded
+        return self._loaded_chain
 
     def _load(self) -> Chain:
-        """Continue this machine's summary with the later entries of its copy."""
+        """Build the chain from this machine's stored summary and the later entries of its copy."""
         stored_chain = self._summary.load()
         chain = stored_chain or Chain()
         first_copied = self._entries.first
@@ -217,26 +225,33 @@ class EntryLog:
 
     def _discard_summary(self) -> None:
         self._summary.discard()
-        self._loaded = None
+        self._loaded_chain = None
 
     def _unsent_records(self) -> list[Record]:
         return [record for entry in self.unsent() for record in stamped(entry)]
 
-    def _follow_copy(self) -> None:
-        """Take in what other processes of this machine have read or written; damage that was seen is not forgotten."""
+    def _reload_if_copy_grew(self) -> None:
+        """Reload the chain if another process of this machine has added entries to the copy.
+
+        A chain with damage is not reloaded, so that the damage is not forgotten.
+        """
         if not self._chain.problems and self._copy.versions(entry_key(self._chain.last + 1)):
-            self._loaded = None
+            self._loaded_chain = None
 
     def _put(self, entry: SharedEntry) -> bool:
+        """Write an entry under the next number. Return False if another writer has taken that number."""
         key = entry_key(self._chain.last + 1)
         body = replace(entry, previous=self._last_digest_of(entry.machine), after=self._chain.last_digest).encoded()
         version = self._bucket.put(key, body, None)
         if version:
-            self._keep({key: BucketObject(body, version, timedelta())})
+            self._add_entries({key: BucketObject(body, version, timedelta())})
         return version is not None
 
     def _last_digest_of(self, own_machine: str) -> str | None:
-        """The hash of this machine's newest entry, which its copy has even if the summary has left the machine out."""
+        """Return the hash of this machine's newest entry, or None if it has written none.
+
+        A summary lists only the most recent machines. If it has left this one out, the copy is searched.
+        """
         chain = self._chain
         if own_machine in chain.machines:
             return chain.machines[own_machine].sha256
@@ -245,29 +260,34 @@ class EntryLog:
         return self._entries.last_digest_of(own_machine)
 
     def _read_new(self) -> None:
+        """Download the entries after the last known one, and check that the bucket still has that one."""
         if self._chain.problems:
             self._read_damaged()
         elif not self._chain.last and not self._has_sought_summary:
             self._begin_with_summary()
         last = self._chain.last
-        listed = self._bucket.versions(ENTRIES, entry_key(max(0, last - 1)))
-        if last and listed.get(entry_key(last)) != self._last_version:
+        bucket_versions = self._bucket.versions(ENTRIES, entry_key(max(0, last - 1)))
+        if last and bucket_versions.get(entry_key(last)) != self._last_version:
             self._check_last()
-        for batch in self._bucket.batches(sorted(key for key in listed if entry_number(key) > last)):
-            self._keep(batch)
+        for batch in self._bucket.batches(sorted(key for key in bucket_versions if entry_number(key) > last)):
+            self._add_entries(batch)
 
     def _begin_with_summary(self) -> None:
+        """Start an empty copy from the bucket's summary, if that has a usable one."""
         downloaded = self._summary.download()
         self._has_sought_summary = True
         if downloaded:
             chain, last_entry = downloaded
             self._summary.store(chain)
             self._entries.extend_back(chain.last, {entry_key(chain.last): last_entry})
-            self._loaded = chain
+            self._loaded_chain = chain
             self._last_version = last_entry.version
 
     def _read_older(self, first: int) -> None:
-        """Extend the copy back to this entry. If the hashes do not fit, the summary gives way to the whole journal."""
+        """Download older entries until the copy begins with number `first`.
+
+        If their hashes do not lead to the copied entries, the summary is discarded and the whole journal is read.
+        """
         while (first_copied := self._entries.first) > first:
             keys = [entry_key(number) for number in range(max(first, first_copied - _OLDER_AT_ONCE), first_copied + 1)]
             objects = {key: stored for batch in self._bucket.batches(keys[:-1]) for key, stored in batch.items()}
@@ -279,35 +299,39 @@ class EntryLog:
             self._entries.extend_back(entry_number(keys[0]), objects)
 
     def _read_damaged(self) -> None:
-        """Read damaged and missing entries again: they may have been restored."""
+        """Download damaged and missing entries again, because they may have been restored."""
         problems = self._chain.problems
         first = min(problems, default=1)
         intact = {0, *self._entries.numbers()} - problems.keys()
-        listed = self._bucket.versions(ENTRIES, entry_key(first - 1))
-        for batch in self._bucket.batches(sorted(key for key in listed if entry_number(key) not in intact)):
+        bucket_versions = self._bucket.versions(ENTRIES, entry_key(first - 1))
+        for batch in self._bucket.batches(sorted(key for key in bucket_versions if entry_number(key) not in intact)):
             self._copy.keep(batch)
         if first == 1:
             self._entries.extend_back(1, {})
-        self._loaded = None
+        self._loaded_chain = None
 
     def _check_last(self) -> None:
-        """Refuse a bucket that has lost the newest entry of the copy. A restored object can have another version."""
+        """Raise Conflict if the bucket has lost or changed the newest entry of the copy.
+
+        The content is compared, because an object that was restored can have another version.
+        """
         chain = self._chain
-        found = self._bucket.get(entry_key(chain.last))
-        if found is None or not chain.ends_with(found.body):
-            self._loaded = None  # another process may replace the copy
-            raise self._damaged(f"entry {chain.last} was {'changed' if found else 'deleted'}")
-        self._last_version = found.version
+        last_entry = self._bucket.get(entry_key(chain.last))
+        if last_entry is None or not chain.ends_with(last_entry.body):
+            self._loaded_chain = None  # another process may replace the copy
+            raise self._damage_error(f"entry {chain.last} was {'changed' if last_entry else 'deleted'}")
+        self._last_version = last_entry.version
 
     def _read_all(self) -> dict[str, BucketObject]:
         keys = sorted(filter(entry_number, self._bucket.versions(ENTRIES)))
-        return {key: found for batch in self._bucket.batches(keys) for key, found in batch.items()}
+        return {key: stored for batch in self._bucket.batches(keys) for key, stored in batch.items()}
 
-    def _keep(self, objects: Mapping[str, BucketObject]) -> None:
+    def _add_entries(self, objects: Mapping[str, BucketObject]) -> None:
+        """Add new entries to the chain and to the copy."""
         if objects:
-            self._chain.extend({entry_number(key): found.body for key, found in objects.items()})
+            self._chain.extend({entry_number(key): stored.body for key, stored in objects.items()})
             self._last_version = objects[max(objects)].version
             self._copy.keep(objects)
 
-    def _damaged(self, why: str) -> Conflict:
+    def _damage_error(self, why: str) -> Conflict:
         return Conflict(f"the journal in {self._bucket.url} is damaged", why, Command("journal verify", cluster=None))

@@ -1,6 +1,10 @@
-"""Where each client host of a context was last seen to point: the addresses and cluster ids in its configurations.
+"""Remembers which HSMs and clusters each client host was configured for when it was last read.
 
-Names of hosts are this machine's own, so this is not shared with a team.
+A host's *targets* are the addresses and cluster ids in its Client SDK configurations. With them,
+`net/expected_clients.py` can tell which hosts use a cluster without contacting each host again.
+
+They are stored as observations in the history, under the context's name instead of a cluster id. They are not shared
+with a team, because each operator's settings can name the hosts differently.
 """
 
 from __future__ import annotations
@@ -17,21 +21,21 @@ if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
 
 HOSTS_OF = "hosts of "
-"""With the name of a context, what the history has in the place of a cluster's id."""
+"""The prefix that, followed by a context's name, takes the place of a cluster id in the history."""
 
 
 def remember_targets(history: History, context: str, now: datetime, host: str, targets: Iterable[str]) -> None:
-    """Store what a look at all configurations of a host has seen."""
-    look = Observation(at=now, scope=Scope(), details={host: sorted(targets)}, is_private=True)
-    remember(history, HOSTS_OF + context, Memory(), [look])
+    """Store the targets of a host, replacing its earlier ones. `targets` must come from all its configurations."""
+    observation = Observation(at=now, scope=Scope(), details={host: sorted(targets)}, is_private=True)
+    remember(history, HOSTS_OF + context, Memory(), [observation])
 
 
 def recall_targets(history: History, context: str, now: datetime) -> dict[str, frozenset[str]]:
-    """The targets by host; none if the history cannot be read."""
-    looks = recall_if_readable(history, HOSTS_OF + context, now).observations
+    """Return the targets by host name; empty if the history cannot be read."""
+    observations = recall_if_readable(history, HOSTS_OF + context, now).observations
     return {
         host: frozenset(targets)
-        for look in looks
-        for host, targets in look.details.items()
+        for observation in observations
+        for host, targets in observation.details.items()
         if isinstance(targets, list)
     }

@@ -1,4 +1,9 @@
-"""Logins without a shared state: only the state folder knows that a password was refused."""
+"""Guards logins to an HSM for a context that has no shared state.
+
+Five failed logins lock an HSM user. The *breaker* (`FileBreaker`) therefore records refused passwords in the state
+folder, and does not let hsmctl try them again. That does not protect a scheduled job that starts with an empty folder
+each time, so this module warns such a job. `SharedLogins` is the counterpart for a team.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +26,22 @@ _logger = logging.getLogger(__name__)
 
 
 class LocalLogins:
-    """The logins of this machine."""
+    """The login guard of one machine, which relies on the breaker alone."""
 
     def has_refused(self, breaker: FileBreaker, cluster_id: str, login: Login) -> bool:
-        """Whether the cluster is known to have refused this password."""
+        """Return whether the cluster is known to have refused this password."""
         return breaker.has_refused(cluster_id, login)
 
     @contextmanager
     def gate(self, breaker: FileBreaker, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
-        """Allow one login as the breaker does, and warn an unattended run whose stored password is refused."""
+        """Guard the one login that is made inside the `with` block; the breaker raises an error to forbid it.
+
+        If a stored password is refused and no terminal is attached, a warning explains the risk of a lockout.
+
+        Args:
+            replica: The HSM or token to log in to.
+            deadline: The monotonic time until which to wait for other logins of the user.
+        """
         with breaker.gate(replica, login, deadline):
             try:
                 yield

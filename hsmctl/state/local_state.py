@@ -1,4 +1,8 @@
-"""What a context without a shared state stores: files in the state folder, each opened when it is first used."""
+"""Gives access to what hsmctl stores between commands, in the files of this machine's state folder.
+
+The connection uses `LocalState` unless the context names a team's S3 bucket; then `SharedState` offers the same parts,
+and builds on these. Each part is imported and created when it is first used, so that a command starts quickly.
+"""
 
 from __future__ import annotations
 
@@ -32,35 +36,35 @@ class LocalState:
 
     @cached_property
     def locks(self) -> Locks:
-        """The locks between processes."""
+        """The locks that keep two processes from changing one cluster at once."""
         from hsmctl.state.io.lock_files import FileLocks
 
         return FileLocks(self.folder / "locks")
 
     @cached_property
     def holds(self) -> Holds:
-        """The holds on clusters."""
+        """The holds: marks that block deletions in a cluster until an operator releases them."""
         from hsmctl.state.io.hold_files import FileHolds
 
         return FileHolds(self.folder / "holds")
 
     @cached_property
     def history(self) -> History:
-        """The sync checks."""
+        """The results of earlier sync checks, and what other commands have observed of each cluster."""
         from hsmctl.state.io.history_file import SqliteHistory
 
         return SqliteHistory(self.folder / "history.sqlite")
 
     @cached_property
     def initializations(self) -> InitializationStore:
-        """The initializations of clusters."""
+        """The progress and the certificates of each cluster's initialization."""
         from hsmctl.state.io.initialization_files import InitializationStore
 
         return InitializationStore(self.folder / "ceremony", self.clock)
 
     @cached_property
     def logins(self) -> LocalLogins:
-        """What guards a login besides the breaker."""
+        """The guard that keeps hsmctl from trying a refused password again."""
         from hsmctl.state.local_logins import LocalLogins
 
         return LocalLogins()

@@ -1,4 +1,9 @@
-"""Reads what is remembered of a cluster."""
+"""Reads a cluster's stored observations from the history; `remember.py` writes them.
+
+An *observation* is what one command could see of a cluster and what was wrong there, and a `Memory` is all of them for
+one cluster. `status` and the safety checks derive the unresolved problems from it. Earlier releases stored their
+results in other tables; those are converted here, so that no known problem is lost in an upgrade.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +24,13 @@ _logger = logging.getLogger(__name__)
 
 
 def recall(history: History, cluster_id: str, now: datetime) -> Memory:
-    """The observations of a cluster, with what earlier releases have stored.
+    """Return the observations of a cluster, including the converted results of earlier releases.
 
-    Raises:
-        Unreachable: the history cannot be read now.
-        Conflict: a newer hsmctl wrote it.
+    Raises Unreachable if the history cannot be read now.
+
+    Raises Conflict if a newer hsmctl wrote it.
     """
-    # A check stores its observation first, so in this order none of its own looks like that of an earlier release.
+    # Read the observations last: a check stores its observation first, and without one counts as an old release's.
     checks = history.checks(cluster_id, now - RECENT)
     rows = history.problem_rows(cluster_id)
     stored = history.memory(cluster_id)
@@ -37,7 +42,11 @@ def recall(history: History, cluster_id: str, now: datetime) -> Memory:
 
 
 def recall_if_readable(history: History, cluster_id: str, now: datetime) -> Memory:
-    """As `recall`, for a look that is worth making without a history. It then closes nothing."""
+    """Return what `recall` does, or an empty memory if the history cannot be read.
+
+    This is for commands that are useful without the history. An observation that is based on the empty memory closes no
+    earlier problem.
+    """
     try:
         return recall(history, cluster_id, now)
     except (Unreachable, Conflict) as error:

@@ -1,4 +1,12 @@
-"""Stores observations. Only the service that has looked may do so, never a command or a screen."""
+"""Stores observations in the history, so that `status` and the safety checks know what earlier commands found.
+
+An *observation* has what one command saw completely (its scope, made of *subjects* such as one user's keys), what was
+wrong (findings), and what became of keys and users that were reported earlier (sightings). A finding stays an open
+problem until a later observation closes it; see `rules/open_problems.py`.
+
+Only the service that has read the cluster may call these functions, never a command or a screen. That way a result is
+stored once, however it was asked for.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +39,10 @@ _logger = logging.getLogger(__name__)
 
 
 def store(history: History, cluster_id: str, observations: Sequence[Observation]) -> None:
-    """Add observations after all stored ones; raises the errors of `History.change_memory`."""
+    """Append observations to those of a cluster; raises the errors of `History.change_memory`.
+
+    Each gets a `position` after all stored ones, even if this machine's clock is behind a colleague's.
+    """
 
     def append(memory: Memory) -> Memory:
         position = memory.position
@@ -46,47 +57,69 @@ def store(history: History, cluster_id: str, observations: Sequence[Observation]
 
 
 def remember(history: History, cluster_id: str, earlier: Memory, observations: Sequence[Observation]) -> None:
-    """Store the looks that began with this memory, if they add to it. A history that fails does not end the command."""
-    troubled = {problem.finding.subject for problem in unclosed(earlier.observations)}
-    news = [
-        replace(look, follows=earlier.position)
-        for look in observations
-        if look.findings
-        or look.sightings
-        or look.verdict
-        or look.details
-        or look.key_count
-        or troubled & look.scope.subjects
+    """Store the observations that add information. If the history fails, that is only logged.
+
+    An observation that has no content and covers no open problem is dropped.
+
+    Args:
+        earlier: The memory as it was before the cluster was read. The observations can close only the problems in it,
+            not one that another process has reported in the meantime.
+    """
+    subjects_with_problems = {problem.finding.subject for problem in unclosed(earlier.observations)}
+    informative = [
+        replace(observation, follows=earlier.position)
+        for observation in observations
+        if observation.findings
+        or observation.sightings
+        or observation.verdict
+        or observation.details
+        or observation.key_count
+        or subjects_with_problems & observation.scope.subjects
     ]
-    if not news:
+    if not informative:
         return
     try:
-        store(history, cluster_id, news)
+        store(history, cluster_id, informative)
     except (Unreachable, Conflict) as error:
-        level = logging.WARNING if any(look.findings for look in news) else logging.INFO
+        level = logging.WARNING if any(observation.findings for observation in informative) else logging.INFO
         _logger.log(level, "status cannot show this result: %s", error)
 
 
 def remember_hosts(
     history: History, cluster_id: str, now: datetime, sentences: Mapping[Subject, Sequence[str]], cause: str = ""
 ) -> None:
-    """Store what is wrong with each of these subjects of client hosts; one without a sentence is in order."""
+    """Store the results of checking client hosts.
+
+    Args:
+        sentences: For each subject that was checked, one sentence for each problem. No sentence means that the subject
+            is in order, which closes its earlier problems.
+    """
     findings = tuple(sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject])
     observation = Observation(at=now, scope=Scope(subjects=frozenset(sentences)), findings=findings)
     remember(history, cluster_id, recall_if_readable(history, cluster_id, now), [observation])
 
 
 def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str) -> None:
-    """Store that a host did not connect to the HSMs, unless `client check` has found what is wrong with it."""
+    """Store that a client host did not connect to the HSMs; `says` is the sentence to show.
+
+    Nothing is stored if the host has another open problem, such as one from `client check`, which says more.
+    """
     memory = recall_if_readable(history, cluster_id, now)
     finding = replace(sentence_finding(Subject(Topic.CLIENT, host), says), problem_id=cut_off_id(host))
-    known_findings = (problem.finding for problem in unclosed(memory.observations))
-    if not any(known.subject == finding.subject and known.problem_id != finding.problem_id for known in known_findings):
+    open_findings = (problem.finding for problem in unclosed(memory.observations))
+    if not any(
+        open_finding.subject == finding.subject and open_finding.problem_id != finding.problem_id
+        for open_finding in open_findings
+    ):
         remember(history, cluster_id, memory, [Observation(at=now, scope=Scope(), findings=(finding,))])
 
 
 def remember_deletion(history: History, cluster_id: str, now: datetime, is_deleted: Callable[[Finding], bool]) -> None:
-    """Store that hsmctl has deleted a key or user, so that a reported one is not taken for lost."""
+    """Store that hsmctl has deleted a key or user, so that its absence is not later reported as a loss.
+
+    Args:
+        is_deleted: Tells whether an open finding is about the deleted key or user.
+    """
     memory = recall_if_readable(history, cluster_id, now)
     findings = (problem.finding for problem in unclosed(memory.observations))
     sightings = {finding.problem_id: Sighting.DELETION_SENT for finding in findings if is_deleted(finding)}

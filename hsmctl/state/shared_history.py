@@ -1,4 +1,12 @@
-"""The sync checks and observations of all machines of a team."""
+"""Shares the results of checks between the machines of a team, through its S3 bucket.
+
+`SharedHistory` implements `History` for two kinds of data. Sync checks are queued locally and added to one file for
+each day and *scope* (what was compared, usually a cluster). *Observations*, from which `status` derives unresolved
+problems, are one object for each cluster; a machine merges its unsent ones into it with a conditional write.
+
+Everything is stored on this machine first. While the bucket fails, commands warn and use the local data, and what is
+unsent goes out with a later command.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +35,7 @@ from hsmctl.token.rules.key import Identity
 
 _TRIES = 10
 _LISTING_SECONDS = 5.0
-"""How long one listing serves: `status` asks for the checks of every cluster."""
+"""How long a listing of the bucket is reused, because `status` asks for the checks of every cluster."""
 
 _logger = logging.getLogger("hsmctl.team")
 
@@ -41,64 +49,77 @@ class SharedHistory:
         self._copy = copy
         self._local = local
         self._lock = Lock()
-        self._listed: tuple[float, str, Mapping[str, str]] | None = None
+        self._cached_listing: tuple[float, str, Mapping[str, str]] | None = None
 
     def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
-        """Record a check for all machines, and for this one the keys that it found."""
+        """Store a check for the whole team. The keys that it found are stored on this machine only."""
         self._local.record(check, keys)
         self.queue([check])
         with self._bucket.optional(NOT_SENT):
             self.flush()
 
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
-        """The checks of a scope, or of all scopes, oldest first."""
+        """Return the team's and this machine's checks of a scope, or of all scopes for None, oldest first."""
         pattern = f"{CHECKS}*/{scope_file(scope)}"
-        first = day_folder(since)
+        first_folder = day_folder(since)
         with self._bucket.optional(OUT_OF_DATE):
-            self._pull(pattern, first)
-        shared = [check for key, body in self._copy.bodies(pattern, first).items() for check in _readable(key, body)]
-        found = {(check.at, check.scope): check for check in (*shared, *self._local.checks(scope, since))}
-        return tuple(found[name] for name in sorted(found) if found[name].at >= since)
+            self._pull(pattern, first_folder)
+        shared = [
+            check
+            for key, body in self._copy.bodies(pattern, first_folder).items()
+            for check in _parse_checks(key, body)
+        ]
+        unique_checks = {(check.at, check.scope): check for check in (*shared, *self._local.checks(scope, since))}
+        return tuple(
+            unique_checks[time_and_scope]
+            for time_and_scope in sorted(unique_checks)
+            if unique_checks[time_and_scope].at >= since
+        )
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
-        """When this machine first found the keys that still exist."""
+        """Return, for each key that still exists, when this machine first found it."""
         return self._local.sighted(scope)
 
     def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
-        """The problems that earlier releases have stored on this machine."""
+        """Return the problems that earlier releases have stored on this machine."""
         return self._local.problem_rows(cluster_id)
 
     def memory(self, cluster_id: str) -> Memory:
-        """The team's observations and those not sent yet; while the bucket fails, this machine's copy."""
-        own = self._local.memory(cluster_id)
+        """Return the team's observations of a cluster with this machine's unsent ones, and try to send those.
+
+        While the bucket fails, this machine's copy is returned.
+        """
+        local_memory = self._local.memory(cluster_id)
         if cluster_id.startswith(HOSTS_OF):
-            return own
+            return local_memory
         try:
-            team, version = self._fetch(cluster_id)
+            team_memory, version = self._fetch(cluster_id)
         except BucketFailed as error:
             self._bucket.warn(OUT_OF_DATE, error)
-            return own
-        memory = _merged(team, own)
-        if memory != own:
-            self._keep_copy(cluster_id, team)
+            return local_memory
+        memory = _merge_memories(team_memory, local_memory)
+        if memory != local_memory:
+            self._keep_copy(cluster_id, team_memory)
         self._send(cluster_id, memory, version)
         return memory
 
     def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
-        """Change the observations on this machine, and send the new ones."""
+        """Apply `change` to the merged observations, store the result on this machine, and send the new ones."""
         if cluster_id.startswith(HOSTS_OF):
             return self._local.change_memory(cluster_id, change)
         try:
-            team, version = self._fetch(cluster_id)
+            team_memory, version = self._fetch(cluster_id)
         except BucketFailed as error:
             self._bucket.warn(NOT_SENT, error)
             return self._local.change_memory(cluster_id, change)
-        memory = self._local.change_memory(cluster_id, lambda own: change(_merged(team, own)))
+        memory = self._local.change_memory(
+            cluster_id, lambda local_memory: change(_merge_memories(team_memory, local_memory))
+        )
         self._send(cluster_id, memory, version)
         return memory
 
     def _fetch(self, cluster_id: str) -> tuple[Memory | None, str | None]:
-        """The team's observations, unless they are missing or damaged, and the version of their object."""
+        """Return the team's observations (None if missing or damaged) and their object's version (None if missing)."""
         stored = self._bucket.get(memory_key(cluster_id))
         if stored is None:
             return None, None
@@ -109,23 +130,32 @@ class SharedHistory:
             return None, stored.version
 
     def _send(self, cluster_id: str, memory: Memory, version: str | None) -> None:
-        if all(look.is_sent or look.is_private for look in memory.observations):
+        """Write the observations to the bucket if some are unsent; private ones stay on this machine.
+
+        If the object no longer has `version`, another machine was first, and its observations are merged in before the
+        next try.
+        """
+        if all(observation.is_sent or observation.is_private for observation in memory.observations):
             return
         key = memory_key(cluster_id)
         with self._bucket.optional(NOT_SENT):
             for _ in range(_TRIES):
-                shared = tuple(replace(look, is_sent=True) for look in memory.observations if not look.is_private)
+                shared = tuple(
+                    replace(observation, is_sent=True)
+                    for observation in memory.observations
+                    if not observation.is_private
+                )
                 sent = replace(memory, observations=shared, rows_until=NEVER)
                 if self._bucket.put(key, pack_memory(sent), version):
                     self._keep_copy(cluster_id, sent)
                     return
                 team, version = self._fetch(cluster_id)
-                memory = _merged(team, memory)
+                memory = _merge_memories(team, memory)
             raise Unreachable(f"{self._bucket.url}/{key}", "too many machines are writing to it", "try again")
 
     def _keep_copy(self, cluster_id: str, team: Memory | None) -> None:
         with suppress(Unreachable):  # the bucket has them
-            self._local.change_memory(cluster_id, partial(_merged, team))
+            self._local.change_memory(cluster_id, partial(_merge_memories, team))
 
     def queue(self, checks: Iterable[PastCheck]) -> None:
         """Store checks on this machine until `flush` has sent them."""
@@ -134,51 +164,72 @@ class SharedHistory:
     def flush(self) -> None:
         """Send the queued checks, newest day first."""
         files: dict[str, dict[int, bytes]] = defaultdict(dict)
-        for place, line in self._copy.unsent(CHECKS).items():
+        for queue_id, line in self._copy.unsent(CHECKS).items():
             if check := parse_check(line):
-                files[day_folder(check.at) + scope_file(check.scope)][place] = line
+                files[day_folder(check.at) + scope_file(check.scope)][queue_id] = line
         for key in sorted(files, reverse=True):
-            self._add(key, set(files[key].values()))
+            self._add_lines(key, set(files[key].values()))
             self._copy.mark_sent(files[key])
 
-    def _add(self, key: str, lines: set[bytes]) -> None:
+    def _add_lines(self, key: str, lines: set[bytes]) -> None:
+        """Add lines to a file of checks in the bucket, and retry if another machine writes it at the same time."""
         for _ in range(_TRIES):
-            found = self._bucket.get(key)
-            there = set(unpacked(found.body)) if found else set()
-            if lines <= there or self._bucket.put(key, packed(there | lines), found.version if found else None):
+            stored = self._bucket.get(key)
+            stored_lines = set(unpacked(stored.body)) if stored else set()
+            if lines <= stored_lines or self._bucket.put(
+                key, packed(stored_lines | lines), stored.version if stored else None
+            ):
                 return
         raise Unreachable(f"{self._bucket.url}/{key}", "too many machines are writing to it", "try again")
 
     def _pull(self, pattern: str, first: str) -> None:
+        """Download the files of checks that match `pattern` and have changed, from the day folder `first` on."""
         listed = self._listing(first)
         copied = self._copy.versions(pattern)
         for batch in self._bucket.batches([key for key in matching(listed, pattern) if listed[key] != copied.get(key)]):
             self._copy.keep(batch)
 
     def _listing(self, first: str) -> Mapping[str, str]:
+        """Return the versions of the bucket's files of checks, from the day folder `first` on.
+
+        Each new listing is also an occasion to synchronize the journal and send the queued checks.
+        """
         with self._lock:
             now = self._journal.clock.monotonic()
-            if self._listed is None or now - self._listed[0] > _LISTING_SECONDS or first != self._listed[1]:
-                self._listed = now, first, self._bucket.versions(CHECKS, first)
+            if (
+                self._cached_listing is None
+                or now - self._cached_listing[0] > _LISTING_SECONDS
+                or first != self._cached_listing[1]
+            ):
+                self._cached_listing = now, first, self._bucket.versions(CHECKS, first)
                 self._journal.refresh()
                 with self._bucket.optional(NOT_SENT):
                     self.flush()
-            return self._listed[2]
+            return self._cached_listing[2]
 
 
-def _merged(team: Memory | None, own: Memory) -> Memory:
-    """The team's observations with this machine's unsent ones. If the team has none, all are sent again."""
+def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
+    """Return the team's observations with this machine's unsent ones.
+
+    If `team` is None, because its object is missing or damaged, all local observations are marked to be sent again.
+    """
     if team is None:
-        return replace(own, observations=tuple(replace(look, is_sent=False) for look in own.observations))
-    arrived = {(look.position, look.at, look.scope) for look in team.observations}
+        return replace(
+            local_memory,
+            observations=tuple(replace(observation, is_sent=False) for observation in local_memory.observations),
+        )
+    arrived = {(observation.position, observation.at, observation.scope) for observation in team.observations}
     unsent = [
-        look for look in own.observations if not look.is_sent and (look.position, look.at, look.scope) not in arrived
+        observation
+        for observation in local_memory.observations
+        if not observation.is_sent and (observation.position, observation.at, observation.scope) not in arrived
     ]
-    observations = tuple(sorted((*team.observations, *unsent), key=lambda look: look.position))
-    return replace(own, observations=observations, check_times=team.check_times | own.check_times)
+    observations = tuple(sorted((*team.observations, *unsent), key=lambda observation: observation.position))
+    return replace(local_memory, observations=observations, check_times=team.check_times | local_memory.check_times)
 
 
-def _readable(key: str, body: bytes) -> list[PastCheck]:
+def _parse_checks(key: str, body: bytes) -> list[PastCheck]:
+    """Return the checks in a file, and warn if some of its lines are damaged."""
     checks = [parse_check(line) for line in unpacked(body)]
     if None in checks:
         _logger.warning("checks are missing: %s of the shared state is damaged", key)

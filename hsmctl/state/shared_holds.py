@@ -1,4 +1,16 @@
-"""Holds that every machine of a team sees: the documents `holds/CLUSTER` of the shared journal."""
+"""Stores holds in a team's shared journal, so that every machine sees them.
+
+A *hold* blocks the deletion of a cluster's HSMs and keys until an operator releases it. It is kept in *documents*, the
+named texts that the shared journal carries:
+
+- `holds/CLUSTER` is the latest hold on a cluster.
+
+- `released/CLUSTER/TIME` ends the hold that was set at TIME. The hold is not simply removed, because a release that was
+queued offline could then arrive late and remove a colleague's newer hold.
+
+- `joined/CLUSTER/TIME` marks a hold from this machine's own files as uploaded. Otherwise the local file would bring the
+hold back after a colleague has released it.
+"""
 
 from __future__ import annotations
 
@@ -23,84 +35,95 @@ class SharedHolds:
     local: Holds
 
     def all(self) -> tuple[Hold, ...]:
-        """All holds, sorted by cluster.
+        """Return all holds, sorted by cluster.
 
-        Raises:
-            HoldsUnread: the bucket fails, or the journal is damaged.
+        Raises HoldsUnread if the bucket fails or the journal is damaged; the error has the holds that were last known.
         """
         try:
             self.journal.read()
         except HsmctlError as error:
             offline = isinstance(error, BucketFailed) and bool(self.journal.bucket.offline_until())
-            raise HoldsUnread(error, self._last_read(), offline=offline) from error
-        return self._last_read()
+            raise HoldsUnread(error, self._cached_holds(), offline=offline) from error
+        return self._cached_holds()
 
     def of(self, cluster_id: str) -> Hold | None:
-        """The hold on this cluster, or None.
+        """Return the hold on this cluster, or None.
 
-        Raises:
-            HsmctlError: the bucket fails, or the journal is damaged; removals must then be refused.
-            HoldsUnread: this machine works offline and knows of no hold.
+        Raises HsmctlError if the bucket fails or the journal is damaged; removals must then be refused.
+
+        Raises HoldsUnread if this machine works offline and knows of no hold.
         """
         try:
             self.journal.log.pull()
         except BucketFailed as error:
             if not self.journal.bucket.offline_until():
                 raise
-            if hold := self._last_read_of(cluster_id):
+            if hold := self._cached_hold(cluster_id):
                 return hold
             raise HoldsUnread(error, offline=True) from error
-        return self._last_read_of(cluster_id)
+        return self._cached_hold(cluster_id)
 
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
-        self.journal.store({_HOLDS + hold.cluster_id: hold_text(hold), _release(hold): None})
+        self.journal.store({_HOLDS + hold.cluster_id: hold_text(hold), _release_name(hold): None})
 
     def release(self, cluster_id: str) -> None:
         """Remove the hold, if there is one."""
-        if hold := _shared(self.journal.current_documents(), cluster_id):
-            self.journal.store({_release(hold): ""})
+        if hold := _team_hold(self.journal.current_documents(), cluster_id):
+            self.journal.store({_release_name(hold): ""})
         self.local.release(cluster_id)
 
     def joining(self, clusters: Collection[str], documents: Mapping[str, str]) -> dict[str, str]:
-        """The documents that add this machine's holds on these clusters; two holds on one keep both reasons."""
+        """Return the documents that upload this machine's local holds on these clusters.
+
+        If the team already has a hold on a cluster, the local reason is appended to it.
+
+        Args:
+            documents: The team's current documents.
+        """
         added: dict[str, str] = {}
-        for own in self._not_joined(documents):
-            if own.cluster_id in clusters:
-                there = _shared(documents, own.cluster_id)
-                hold = replace(there, reason=f"{there.reason}; {own.set_by}: {own.reason}") if there else own
-                added |= {_HOLDS + own.cluster_id: hold_text(hold), _receipt(own): ""}
+        for local_hold in self._holds_not_uploaded(documents):
+            if local_hold.cluster_id in clusters:
+                team_hold = _team_hold(documents, local_hold.cluster_id)
+                hold = (
+                    replace(team_hold, reason=f"{team_hold.reason}; {local_hold.set_by}: {local_hold.reason}")
+                    if team_hold
+                    else local_hold
+                )
+                added |= {_HOLDS + local_hold.cluster_id: hold_text(hold), _upload_mark_name(local_hold): ""}
         return added
 
-    def _last_read(self) -> tuple[Hold, ...]:
+    def _cached_holds(self) -> tuple[Hold, ...]:
+        """Return the holds in this machine's copy of the journal, and the local holds that were not uploaded."""
         documents = self.journal.log.documents()
         clusters = (name.removeprefix(_HOLDS) for name in documents if name.startswith(_HOLDS))
-        shared = filter(None, (_shared(documents, cluster_id) for cluster_id in clusters))
-        by_cluster = {hold.cluster_id: hold for hold in (*self._not_joined(documents), *shared)}
+        shared = filter(None, (_team_hold(documents, cluster_id) for cluster_id in clusters))
+        by_cluster = {hold.cluster_id: hold for hold in (*self._holds_not_uploaded(documents), *shared)}
         return tuple(by_cluster[cluster_id] for cluster_id in sorted(by_cluster))
 
-    def _last_read_of(self, cluster_id: str) -> Hold | None:
+    def _cached_hold(self, cluster_id: str) -> Hold | None:
         documents = self.journal.log.documents()
-        own = self.local.of(cluster_id)
-        if shared := _shared(documents, cluster_id):
+        local_hold = self.local.of(cluster_id)
+        if shared := _team_hold(documents, cluster_id):
             return shared
-        return own if own and _receipt(own) not in documents else None
+        return local_hold if local_hold and _upload_mark_name(local_hold) not in documents else None
 
-    def _not_joined(self, documents: Mapping[str, str]) -> list[Hold]:
-        return [hold for hold in self.local.all() if _receipt(hold) not in documents]
+    def _holds_not_uploaded(self, documents: Mapping[str, str]) -> list[Hold]:
+        return [hold for hold in self.local.all() if _upload_mark_name(hold) not in documents]
 
 
-def _shared(documents: Mapping[str, str], cluster_id: str) -> Hold | None:
+def _team_hold(documents: Mapping[str, str], cluster_id: str) -> Hold | None:
+    """Return the team's hold on a cluster; None if there is none, or it was released."""
     name = _HOLDS + cluster_id
     hold = parse_hold(documents[name], name) if name in documents else None
-    return hold if hold and _release(hold) not in documents else None
+    return hold if hold and _release_name(hold) not in documents else None
 
 
-def _release(hold: Hold) -> str:
-    """The name of the document that ends this hold and no other: a release can arrive after a colleague's new hold."""
+def _release_name(hold: Hold) -> str:
+    """Return the name of the document that releases this hold, and no later one on the same cluster."""
     return f"{RELEASES}{hold.cluster_id}/{hold.set_at.isoformat()}"
 
 
-def _receipt(hold: Hold) -> str:
-    """The name of the document that says that a hold has joined, so that it does not return after its release."""
+def _upload_mark_name(hold: Hold) -> str:
+    """Return the name of the document that marks a local hold as uploaded."""
     return f"joined/{hold.cluster_id}/{hold.set_at.isoformat()}"

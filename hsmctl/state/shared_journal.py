@@ -1,4 +1,12 @@
-"""The journal of a team: a change begins only after its record is in the bucket, and no result is lost."""
+"""Implements the journal, the append-only record of changes, for a team that shares an S3 bucket.
+
+`EntryLog` moves the data; this module decides what happens when the bucket fails. A record that announces a change,
+such as `step-started`, must reach the bucket first, or the change is refused (unless the operator has run `team
+offline`). A record of a result, such as `step-done`, is queued on this machine and sent later, so it is never lost.
+Reads fall back to this machine's copy, with a warning.
+
+The journal also carries *documents*: named texts, such as holds, of which the latest counts.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +26,7 @@ OUT_OF_DATE = "using this machine's copy of the shared state, which may be out o
 NOT_SENT = "stored on this machine only, until the shared state can be written"
 _OLDER_UNREAD = "older records are missing: this machine has only a summary of the shared journal"
 
-_RESULTS = frozenset(
+_RESULT_KINDS = frozenset(
     {
         *("step-done", "step-failed", "step-hindered", "operation-finished", "operation-refused"),
         *("key-generated", "key-imported", "key-deleted", "key-disabled", "key-enabled", "key-renamed"),
@@ -27,7 +35,7 @@ _RESULTS = frozenset(
         *("integration-applied", "integration-removed", "master-key-seen"),
     }
 )
-"""Records of what has already happened. Refusing them would prevent nothing, so they wait on this machine."""
+"""The kinds of records about what has already happened. Refusing them would prevent nothing, so they are queued."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,8 +46,9 @@ class SharedJournal:
     bucket: BucketAccess
     log: EntryLog
     machine: Callable[[], str]
+    """Returns the name of this machine."""
     join: Callable[[], None]
-    """Queues what this machine has stored without the shared state."""
+    """Queues for upload what this machine has stored locally, while it did not use the bucket."""
 
     def append(self, kind: str, fields: Mapping[str, object]) -> None:
         """Write one record durably.
@@ -47,24 +56,24 @@ class SharedJournal:
         Raises:
             HsmctlError: the record announces a change, and the bucket fails or the journal is damaged.
         """
-        if kind in _RESULTS:
+        if kind in _RESULT_KINDS:
             self.append_later(kind, fields)
         else:
-            self._send(self._entry({}, new_record(kind, fields, self.clock)))
+            self._send(self._new_entry({}, new_record(kind, fields, self.clock)))
 
     def append_later(self, kind: str, fields: Mapping[str, object]) -> None:
         """Write one record on this machine, and to the bucket as soon as that is possible."""
-        self.log.queue([self._entry({}, new_record(kind, fields, self.clock))])
+        self.log.queue([self._new_entry({}, new_record(kind, fields, self.clock))])
         with self.bucket.optional(NOT_SENT):
             self.synchronize()
 
     def summary(self) -> Summary:
-        """What the records of all machines say about the present; from the copy if the bucket fails."""
+        """Return the summary of all machines' records; from the local copy if the bucket fails."""
         self.refresh()
         return self.log.summary()
 
     def records(self, since: datetime | None = None) -> Iterator[Mapping[str, object]]:
-        """The records of all machines in the order in which they arrived; from the copy if the bucket fails."""
+        """Return all machines' records in the order of their arrival; from the local copy if the bucket fails."""
         self.refresh()
         try:
             return self.log.records(since)
@@ -73,20 +82,20 @@ class SharedJournal:
         return iter(self.log.summary_records())
 
     def damaged(self) -> tuple[int, ...]:
-        """None: damage is a warning of `records`, and refuses every change."""
+        """Return no line numbers. Damage to a shared journal instead makes reads warn and changes fail."""
         return ()
 
     def store(self, documents: Mapping[str, str | None]) -> None:
         """Write documents by name; None removes one."""
-        self._send(self._entry(documents))
+        self._send(self._new_entry(documents))
 
     def documents(self) -> Mapping[str, str]:
-        """The documents by name; from the copy if the bucket fails."""
+        """Return the documents by name, for display; from the local copy if the bucket fails."""
         self.refresh()
         return self.log.documents()
 
     def current_documents(self) -> Mapping[str, str]:
-        """The documents for a decision; from the copy only if the operator has allowed to work offline."""
+        """Return the documents by name, for a decision. A failing bucket is an error, except in offline mode."""
         with self.bucket.unless_offline():
             self.log.pull()
         return self.log.documents()
@@ -102,22 +111,26 @@ class SharedJournal:
             self.read()
 
     def read(self) -> None:
-        """Read what the other machines wrote; what cannot be sent to them is only a warning."""
+        """Download what the other machines wrote, or raise an error. A failure to upload is only a warning."""
         self.log.pull()
         with self.bucket.optional(NOT_SENT):
             self._push()
 
     def accept(self, problems: tuple[str, ...], reason: str) -> None:
-        """Go on with the entries that the bucket has; holds that only this machine still knows are kept."""
+        """Record that the operator accepts the damage in `problems`, and go on with the entries that the bucket has.
+
+        Documents that only this machine's copy still has, such as holds, are written again.
+        """
         record = new_record(ACCEPTED, {"problems": problems, "reason": reason}, self.clock)
         self.bucket.encryption_key()
-        self.log.send(self._entry(self.log.replace_copy(), record))
+        self.log.send(self._new_entry(self.log.replace_copy(), record))
 
     def _push(self) -> None:
         self.join()
         self.log.flush()
 
     def _send(self, entry: SharedEntry) -> None:
+        """Write an entry to the bucket now. If that fails, raise the error, or queue the entry in offline mode."""
         sent = False
         with self.bucket.unless_offline():
             self.synchronize()
@@ -126,5 +139,5 @@ class SharedJournal:
         if not sent:
             self.log.queue([entry])
 
-    def _entry(self, documents: Mapping[str, str | None], *records: Mapping[str, object]) -> SharedEntry:
+    def _new_entry(self, documents: Mapping[str, str | None], *records: Mapping[str, object]) -> SharedEntry:
         return SharedEntry(entry_id=token_hex(16), machine=self.machine(), records=records, documents=documents)

@@ -1,4 +1,12 @@
-"""Locks that let only one process of all machines change a cluster."""
+"""Lets only one process of a whole team change a cluster at a time.
+
+A process takes two locks on its *target* (the cluster, host or token): this machine's file lock, and a *lease* in the
+team's S3 bucket. A lease is an object that is written conditionally and expires unless it is renewed, so a crashed
+machine does not block the others for long.
+
+A living process can lose its lease too, for example if its laptop sleeps or a colleague runs `team unlock`. An
+operation therefore calls `confirm` before each step, and stops if the lease is gone.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +32,7 @@ _TRIES = 4
 
 
 class HeldLease:
-    """The lease of this process on a target; the caller holds this machine's own lock on it."""
+    """This process's lease on a target. The caller must already hold this machine's file lock on that target."""
 
     def __init__(self, target: str, lease: Lease, bucket: BucketAccess, clock: Clock) -> None:
         self._target = target
@@ -32,7 +40,7 @@ class HeldLease:
         self._bucket = bucket
         self._clock = clock
         self._version: str | None = None
-        self._writing = Lock()
+        self._write_lock = Lock()
 
     def renew(self) -> None:
         """Take the lease, or extend it.
@@ -40,13 +48,13 @@ class HeldLease:
         Raises:
             Conflict: another machine holds it, or it was broken or taken over since this process took it.
         """
-        with self._writing:
+        with self._write_lock:
             if not self._lease.ended:
                 self._write()
 
     @contextmanager
     def renewed(self) -> Iterator[None]:
-        """Renew the lease in the background, and end it with the context."""
+        """Renew the lease in the background during the `with` block, and release it at the end."""
         stop = Event()
         Thread(target=self._renew_until, args=(stop,), name="lease", daemon=True).start()
         try:
@@ -61,7 +69,7 @@ class HeldLease:
                 self.renew()
 
     def _release(self) -> None:
-        with self._writing, suppress(HsmctlError):  # it is lost already, or expires by itself
+        with self._write_lock, suppress(HsmctlError):  # it is lost already, or expires by itself
             self._lease = replace(self._lease, ended="released")
             if self._version:
                 self._write()
@@ -69,45 +77,52 @@ class HeldLease:
     def _write(self) -> None:
         key = lease_key(self._target)
         self._lease = replace(self._lease, renewals=self._lease.renewals + 1)
-        version = self._version or self._replaceable(self._bucket.get(key))
+        version = self._version or self._version_to_replace(self._bucket.get(key))
         for _ in range(_TRIES):
-            if written := self._bucket.put(key, self._lease.encoded(), version):
-                self._version = written
+            if new_version := self._bucket.put(key, self._lease.encoded(), version):
+                self._version = new_version
                 return
-            version = self._replaceable(self._bucket.get(key))
+            version = self._version_to_replace(self._bucket.get(key))
         raise Conflict(f"{self._target} is being changed", "other machines keep taking its lock", "try again")
 
-    def _replaceable(self, found: BucketObject | None) -> str | None:
-        """The version of the stored lease, if this process may replace it."""
-        there = parse_lease(found.body) if found else None
-        if self._version and (there is None or there.ended or there.lease_id != self._lease.lease_id):
+    def _version_to_replace(self, stored: BucketObject | None) -> str | None:
+        """Return the version that this process may overwrite, or None if no lease is stored.
+
+        Raises Conflict if this process has lost its lease, or another machine holds a valid one.
+        """
+        stored_lease = parse_lease(stored.body) if stored else None
+        if self._version and (
+            stored_lease is None or stored_lease.ended or stored_lease.lease_id != self._lease.lease_id
+        ):
             raise Conflict(
-                f"the lock on {self._target} was lost", self._how_lost(there), Command("team status", cluster=None)
+                f"the lock on {self._target} was lost",
+                self._describe_loss(stored_lease),
+                Command("team status", cluster=None),
             )
         # Another lease of this machine belongs to a dead process: a living one would hold the machine's own lock.
-        if found and there and there.valid(found.age) and there.machine != self._lease.machine:
-            raise self._busy(there, found)
-        return found.version if found else None
+        if stored and stored_lease and stored_lease.valid(stored.age) and stored_lease.machine != self._lease.machine:
+            raise self._busy_error(stored_lease, stored)
+        return stored.version if stored else None
 
-    def _how_lost(self, there: Lease | None) -> str:
-        if there is None:
+    def _describe_loss(self, stored_lease: Lease | None) -> str:
+        if stored_lease is None:
             return "it was deleted"
-        if there.lease_id == self._lease.lease_id:
-            return there.ended
-        return f"{there} has taken it"
+        if stored_lease.lease_id == self._lease.lease_id:
+            return stored_lease.ended
+        return f"{stored_lease} has taken it"
 
-    def _busy(self, there: Lease, found: BucketObject) -> Conflict:
+    def _busy_error(self, stored_lease: Lease, stored: BucketObject) -> Conflict:
         unlock = Command("team unlock", self._target, cluster=None, options={"--reason": Blank("TEXT")})
         return Conflict(
             f"{self._target} is being changed",
-            f"by {there} for {age(self._clock.now(), there.since)}, last seen {lasting(found.age)} ago",
+            f"by {stored_lease} for {age(self._clock.now(), stored_lease.since)}, last seen {lasting(stored.age)} ago",
             f"wait (the lock expires {lasting(LIFE)} after its process stops), or break it: " + unlock,
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TeamLock:
-    """A lock that was not released."""
+    """A lease that was not released, as `team status` shows it."""
 
     target: str
     owner: str
@@ -132,38 +147,47 @@ class SharedLocks:
 
     @contextmanager
     def hold(self, name: str) -> Iterator[None]:
-        """Hold the lock while the context lasts; the journal then has all that earlier holders have sent."""
-        held = HeldLease(name, self._new_lease(), self.bucket, self.clock)
-        with self.journal.log.running_change(), self.local.hold(name), held.renewed():
-            self._held[name] = held
+        """Hold the lock during the `with` block.
+
+        The journal is synchronized once the lock is taken, so the block sees all that earlier holders have sent.
+        """
+        held_lease = HeldLease(name, self._new_lease(), self.bucket, self.clock)
+        with self.journal.log.running_change(), self.local.hold(name), held_lease.renewed():
+            self._held[name] = held_lease
             with self.bucket.unless_offline():
-                held.renew()
+                held_lease.renew()
                 self.journal.synchronize()
             yield
 
     def confirm(self, name: str) -> None:
-        """Check that this process still holds the lock."""
+        """Renew the lease; raise Conflict if this process has lost it."""
         with self.bucket.unless_offline():
             self._held[name].renew()
 
     def holder(self, name: str) -> int | None:
-        """The id of the process of this machine that holds the lock, or None."""
+        """Return the id of the process of this machine that holds the lock, or None."""
         return self.local.holder(name)
 
     def holder_elsewhere(self, name: str) -> str:
-        """The user and machine that hold the lock; empty unless another machine is seen to hold it."""
-        found = None
+        """Return "USER on MACHINE" if another machine holds the lock; empty if none does, or the bucket fails."""
+        stored = None
         with self.bucket.optional(OUT_OF_DATE):
-            found = self.bucket.get(lease_key(name))
-        if found and (lease := parse_lease(found.body)).valid(found.age) and lease.machine != self.journal.machine():
+            stored = self.bucket.get(lease_key(name))
+        if stored and (lease := parse_lease(stored.body)).valid(stored.age) and lease.machine != self.journal.machine():
             return str(lease)
         return ""
 
     def all(self) -> tuple[TeamLock, ...]:
-        """The locks that were not released, sorted by target."""
+        """Return the locks that were not released, including expired ones, sorted by target."""
         keys = [key for key in self.bucket.versions(LOCKS) if key.endswith(".json")]
-        found = {lease_target(key): each for batch in self.bucket.batches(keys) for key, each in batch.items()}
-        return tuple(self._lock(name, found[name]) for name in sorted(found) if not parse_lease(found[name].body).ended)
+        objects_by_target = {
+            lease_target(key): stored for batch in self.bucket.batches(keys) for key, stored in batch.items()
+        }
+        return tuple(
+            self._describe_lock(name, objects_by_target[name])
+            for name in sorted(objects_by_target)
+            if not parse_lease(objects_by_target[name].body).ended
+        )
 
     def unlock(self, name: str, reason: str) -> TeamLock:
         """Break a lock and return it; a holder that is still running stops before its next step.
@@ -171,32 +195,32 @@ class SharedLocks:
         Raises:
             Conflict: there is no lock, or it was written meanwhile.
         """
-        found = self.bucket.get(lease_key(name))
-        if found is None or (lease := parse_lease(found.body)).ended:
+        stored = self.bucket.get(lease_key(name))
+        if stored is None or (lease := parse_lease(stored.body)).ended:
             raise Conflict(f"{name} is not locked", "there is no lock to break", Command("team status", cluster=None))
         self.journal.append("lock-break", {"cluster": name, "holder": str(lease), "reason": reason})
         broken = replace(lease, ended=f"broken by {self._new_lease()}: {reason}")
-        if not self.bucket.put(lease_key(name), broken.encoded(), found.version):
+        if not self.bucket.put(lease_key(name), broken.encoded(), stored.version):
             raise Conflict(
                 f"the lock on {name} was not broken",
                 "its holder has just renewed it",
                 Command("team status", cluster=None),
             )
-        return self._lock(name, found)
+        return self._describe_lock(name, stored)
 
     def _new_lease(self) -> Lease:
         machine = self.journal.machine()
         now = self.clock.now()
         return Lease(lease_id=token_hex(16), owner=self.user(), machine=machine, pid=os.getpid(), since=now)
 
-    def _lock(self, name: str, found: BucketObject) -> TeamLock:
-        lease = parse_lease(found.body)
+    def _describe_lock(self, name: str, stored: BucketObject) -> TeamLock:
+        lease = parse_lease(stored.body)
         return TeamLock(
             target=name,
             owner=lease.owner,
             machine=lease.machine,
             pid=lease.pid,
             since=lease.since,
-            renewed_at=self.clock.now() - found.age,
-            expired=not lease.valid(found.age),
+            renewed_at=self.clock.now() - stored.age,
+            expired=not lease.valid(stored.age),
         )

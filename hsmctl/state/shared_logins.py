@@ -1,7 +1,14 @@
-"""Refused passwords that a team knows of, so that runners without a state folder spend one login in all.
+"""Shares refused passwords with a team, so that many machines together do not lock an HSM user.
 
-The bucket has one object for each cluster, user and source of a password, below `checks/`, where a viewer may write.
-Nothing in it is derived from the password. A machine that has had an answer to that source follows its own breaker.
+Five failed logins lock a user. On one machine the *breaker* (`FileBreaker`) remembers a refused password and does not
+try it again. But CI runners start with an empty state folder: five of them with an outdated password would lock the
+user. So such a machine first announces its login in the bucket, and the others wait for the answer. After a refusal
+they do not try.
+
+The bucket has one object for each cluster, user and *source* (where the password is stored, such as a secret in Secrets
+Manager). It lies below `checks/`, where even the viewer role may write, and nothing in it is derived from the password.
+A new version of the source, or `login reset`, allows another try. A machine that has had its own answer for a source
+relies on its breaker.
 """
 
 from __future__ import annotations
@@ -34,8 +41,8 @@ from hsmctl.token.login import Login, RefusedLogin
 from hsmctl.token.rules.replica import Replica
 
 _FOLDER = f"{CHECKS}logins/"
-_TURN = timedelta(seconds=30)
-"""How long a login without an answer keeps other machines waiting; its runner may have been killed."""
+_ANNOUNCEMENT_LIFE = timedelta(seconds=30)
+"""How long an announced login keeps other machines waiting. It expires because its process may have been killed."""
 _POLL_SECONDS = 0.3
 _TRIES = 10
 _NOT_SHARED = "passwords that were refused on other machines may be tried again"
@@ -53,26 +60,29 @@ class _Result(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class _Attempt:
-    """The last login with a source, as the bucket has it."""
+    """A login with the password from one source, as the bucket stores the latest of them."""
 
     cluster: str
     user: str
     source: str
     version: str = ""
+    """The version of the password's source; empty if the source has no versions."""
     result: _Result = _Result.TRYING
 
     @property
     def key(self) -> str:
+        """The key of the object in the bucket, which is the same for all versions of the source."""
         digest = sha256(ascii((self.cluster, self.user, self.source)).encode()).hexdigest()
         return f"{_FOLDER}{digest[:32]}.json"
 
     @property
     def note(self) -> str:
-        """Return the name under which a machine notes its own result."""
+        """The name of the note in which a machine's local copy keeps its own result for this version."""
         return f"{self.key} {self.version}"
 
     @property
     def fix(self) -> str:
+        """The advice for an operator whose source is blocked."""
         reset = Command("login reset", *filter(None, [self.user]), cluster=None)
         store = "unless another cluster reads that source, store the current password there"
         if self.version:
@@ -80,7 +90,11 @@ class _Attempt:
         return f"{store}, then run " + reset
 
     def body(self, result: _Result) -> bytes:
-        """Serialize the attempt. Its random id keeps two runners from both taking an announcement for their own."""
+        """Serialize the attempt with a result.
+
+        A write counts as successful if the bucket has the same content. The random id keeps two machines that announce
+        the same login from both believing that they were first.
+        """
         return json.dumps({**asdict(self), "result": result, "id": token_hex(8)}).encode()
 
 
@@ -107,12 +121,12 @@ class SharedLogins:
             return
         cluster = replica.cluster_id or replica.name
         attempt = _Attempt(cluster, login.user.lower(), _shared_name(password.source), password.version)
-        if self._own_result(attempt) == _Result.REFUSED and self._is_cleared(attempt):
+        if self._own_result(attempt) == _Result.REFUSED and self._was_reset(attempt):
             breaker.forget(cluster, login)
-            self._note(attempt, "")
+            self._store_own_result(attempt, "")
         with breaker.gate(replica, login, deadline):
             own_result = self._own_result(attempt)
-            turn = None if own_result else self._take_turn(attempt, login, deadline)
+            announcement_version = None if own_result else self._take_turn(attempt, login, deadline)
             result = _Result.NO_ANSWER
             try:
                 yield
@@ -122,14 +136,14 @@ class SharedLogins:
                 self._share_refusal(attempt)
                 raise
             finally:
-                if turn and result is not _Result.REFUSED:
+                if announcement_version and result is not _Result.REFUSED:
                     with self._bucket.optional(_NOT_SHARED):
-                        self._put(attempt, result, turn)
+                        self._put(attempt, result, announcement_version)
             if own_result != _Result.ACCEPTED:
-                self._note(attempt, _Result.ACCEPTED)
+                self._store_own_result(attempt, _Result.ACCEPTED)
 
     def has_refused(self, breaker: FileBreaker, cluster_id: str, login: Login) -> bool:
-        """Return whether the cluster refused this password here, or one from this version of its source elsewhere."""
+        """Return whether the cluster refused this password here, or this version of its source on another machine."""
         if breaker.has_refused(cluster_id, login):
             return True
         password = login.password
@@ -142,7 +156,7 @@ class SharedLogins:
         return result is _Result.REFUSED
 
     def refused(self) -> Sequence[RefusedLogin]:
-        """Return the blocked sources; raises BucketFailed."""
+        """Return the sources that are blocked for the team; raises BucketFailed."""
         refusals = []
         for batch in self._bucket.batches(list(self._bucket.versions(_FOLDER))):
             for stored in batch.values():
@@ -164,7 +178,15 @@ class SharedLogins:
         self._write(_Attempt(refusal.cluster_or_token, refusal.user, refusal.source), _Result.RESET)
 
     def _take_turn(self, attempt: _Attempt, login: Login, deadline: float) -> str | None:
-        """Wait for the answer to another machine's login, and announce this one; returns the announcement's version."""
+        """Wait until no other machine is trying this source, then announce this login.
+
+        Returns the version of the announcement's object. Returns None if the login may go ahead unannounced, because
+        the source has just worked elsewhere or the bucket fails.
+
+        Raises SourceBlocked if the source was refused.
+
+        Raises Unreachable if another machine's login has no answer by the deadline.
+        """
         while True:
             try:
                 stored = self._get(attempt)
@@ -172,8 +194,8 @@ class SharedLogins:
                 if result is _Result.ACCEPTED:
                     return None
                 replaces = stored.version if stored else None
-                if result is None and (turn := self._put(attempt, _Result.TRYING, replaces)):
-                    return turn
+                if result is None and (announcement_version := self._put(attempt, _Result.TRYING, replaces)):
+                    return announcement_version
             except BucketFailed as error:
                 self._bucket.warn(_NOT_SHARED, error)
                 return None
@@ -190,9 +212,9 @@ class SharedLogins:
             self._write(attempt, _Result.REFUSED)
             _logger.warning("%s is now blocked for the team; `login status` lists it", attempt.source)
             if not self._own_result(attempt):
-                self._note(attempt, _Result.REFUSED)
+                self._store_own_result(attempt, _Result.REFUSED)
 
-    def _is_cleared(self, attempt: _Attempt) -> bool:
+    def _was_reset(self, attempt: _Attempt) -> bool:
         """Return whether the refusal that this machine has shared was reset since."""
         last = None
         with self._bucket.optional(_NOT_SHARED):
@@ -200,6 +222,7 @@ class SharedLogins:
         return last is not None and last.result is not _Result.REFUSED and last.version in ("", attempt.version)
 
     def _write(self, attempt: _Attempt, result: _Result) -> None:
+        """Store a result in the bucket, whatever result is there."""
         for _ in range(_TRIES):
             stored = self._get(attempt)
             if self._put(attempt, result, stored.version if stored else None):
@@ -213,12 +236,12 @@ class SharedLogins:
         return self._bucket.insist(partial(self._bucket.put, attempt.key, attempt.body(result), replaces))
 
     def _own_result(self, attempt: _Attempt) -> str:
-        """Return accepted if the source ever worked here, else refused if this machine blocked it, else nothing."""
+        """Return "accepted" if the source ever worked on this machine, "refused" if this machine blocked it, or ""."""
         with suppress(HsmctlError):  # the bucket is asked instead
             return self._copy.note(attempt.note)
         return ""
 
-    def _note(self, attempt: _Attempt, result: str) -> None:
+    def _store_own_result(self, attempt: _Attempt, result: str) -> None:
         with suppress(HsmctlError):  # a full disk must not fail a login
             self._copy.set_note(attempt.note, result)
 
@@ -242,7 +265,7 @@ def _current_result(stored: BucketObject | None, attempt: _Attempt) -> _Result |
         return None
     lifetimes = {
         _Result.REFUSED: timedelta.max,
-        _Result.TRYING: _TURN,
+        _Result.TRYING: _ANNOUNCEMENT_LIFE,
         _Result.ACCEPTED: timedelta(seconds=FRESH_SECONDS),
     }
     if last.result in lifetimes and stored.age < lifetimes[last.result]:
@@ -251,7 +274,10 @@ def _current_result(stored: BucketObject | None, attempt: _Attempt) -> _Result |
 
 
 def _shared_name(source: Source) -> str:
-    """Return a name that is equal on runners with different folders. A command's arguments can contain the password."""
+    """Return a name for a password's source that is the same on machines with different folders.
+
+    A command's arguments are left out, because they can contain the password.
+    """
     if source.kind is SourceKind.FILE:
         return f"file:{_portable_path(Path(source.where[0]))}"
     if source.kind is not SourceKind.COMMAND:
@@ -263,6 +289,7 @@ def _shared_name(source: Source) -> str:
 
 
 def _portable_path(path: Path) -> Path:
+    """Return the path relative to the configuration's folder or to `~`, if it is inside one of them."""
     if path.is_relative_to(config_path().parent):
         return path.relative_to(config_path().parent)
     if path.is_relative_to(Path.home()):

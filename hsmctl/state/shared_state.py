@@ -1,4 +1,12 @@
-"""What a context with `state` stores, and how the state that a machine had before joins it."""
+"""Assembles the state that a team shares in an S3 bucket: journal, locks, holds, history, logins and initializations.
+
+The connection uses `SharedState` instead of `LocalState` if the context has the setting `state`. Each machine keeps a
+copy of the bucket's content in an SQLite file in its state folder.
+
+A machine may have worked alone before. Its local records, holds, checks and initializations then *join* the team: those
+that belong to this context are queued for upload when the journal is next synchronized. So a hold that was set before
+the bucket existed protects the cluster from colleagues too.
+"""
 
 from __future__ import annotations
 
@@ -36,11 +44,11 @@ class SharedState:
     """The state of a team as one machine sees it; has the same parts as LocalState."""
 
     def __init__(self, context: Context, local: LocalState, bucket: Bucket, aws: Callable[[], Aws]) -> None:
-        """Nothing is read yet. `aws` is asked only to find out which of this machine's records join."""
+        """Create the parts without reading anything. `aws` is called only to decide which local records to upload."""
         self._context = context
         self._local = local
         self._aws = aws
-        self._joining = Lock()
+        self._join_lock = Lock()
         url = str(context.state)
         clock = local.clock
         # Every lab has a bucket of the same name, and an access key of its own.
@@ -60,48 +68,63 @@ class SharedState:
 
     @cached_property
     def machine(self) -> str:
-        """The host name and an id of the state folder; a copy of the folder gets another id."""
+        """This machine's name in the team: its host name and an id of the state folder.
+
+        The id depends on the folder's inode, so a copy of the folder counts as another machine.
+        """
         random = self.copy.first_note("machine", token_hex(16))
         return f"{socket.gethostname()}/{_short_hash(random, self._local.folder.stat().st_ino)[:6]}"
 
     def _join(self) -> None:
-        """Queue what this machine has stored alone; again whenever its own journal has grown."""
+        """Queue the local state for upload: the first time, and again whenever the local journal's size has changed."""
         note = f"joined {self._context.name} {self._context.region}"
-        with self._joining:
-            before = self.copy.note(note)
+        with self._join_lock:
+            uploaded_size = self.copy.note(note)
             size = str(self._local.journal.size())
-            if before != size:
-                self._queue_own(with_checks=not before)
+            if uploaded_size != size:
+                self._queue_local_state(with_checks=not uploaded_size)
                 self.copy.set_note(note, size)
 
-    def _queue_own(self, *, with_checks: bool) -> None:
+    def _queue_local_state(self, *, with_checks: bool) -> None:
         local = self._local
         checks = local.history.checks(None, local.clock.now() - MEMORY) if with_checks else ()
         if checks or local.journal.size() or local.holds.all():
-            names = self._names()
+            names = self._read_context_names()
             self.history.queue(check for check in checks if names.has_scope(check.scope))
-            self.log.queue(self._own_entries(names))
+            self.log.queue(self._entries_to_upload(names))
             self._close_moved_operations(names)
 
-    def _own_entries(self, context: ContextNames) -> list[SharedEntry]:
-        """Their ids follow from their content, so two processes that join at once add them once."""
+    def _entries_to_upload(self, context: ContextNames) -> list[SharedEntry]:
+        """Return journal entries with the local records and documents that the team lacks.
+
+        Their ids are hashes of their content, so two processes that upload at the same time add them only once.
+        """
         records = joining_records([*self._local.journal.records()], self.log.records, context)
-        parts = [records[at : at + _RECORDS_IN_AN_ENTRY] for at in range(0, len(records), _RECORDS_IN_AN_ENTRY)]
+        parts = [
+            records[start : start + _RECORDS_IN_AN_ENTRY] for start in range(0, len(records), _RECORDS_IN_AN_ENTRY)
+        ]
         entries = [SharedEntry(entry_id=_short_hash(part), machine=self.machine, records=(*part,)) for part in parts]
-        known = self.log.documents()
-        if added := self.holds.joining(context.names, known) | self.initializations.joining(context.names, known):
-            entries.insert(0, SharedEntry(entry_id=_short_hash(added), machine=self.machine, documents=added))
+        team_documents = self.log.documents()
+        if new_documents := self.holds.joining(context.names, team_documents) | self.initializations.joining(
+            context.names, team_documents
+        ):
+            entries.insert(
+                0, SharedEntry(entry_id=_short_hash(new_documents), machine=self.machine, documents=new_documents)
+            )
         return entries
 
     def _close_moved_operations(self, context: ContextNames) -> None:
-        """Close joined operations in this machine's own journal, where they could otherwise be resumed again."""
-        moved = {"reason": f"it continues in {self.bucket.url}", MOVED_TO: self.bucket.url}
-        for each in self._local.journal.summary().operations:
-            running = self._local.locks.holder(each.plan.target) not in (None, os.getpid())
-            if each.state is OperationState.OPEN and context.has_operation(each) and not running:
-                self._local.journal.append("operation-abandoned", {"operation": each.operation_id, **moved})
+        """Close uploaded open operations in the local journal, so that they cannot be resumed in both journals."""
+        closing_fields = {"reason": f"it continues in {self.bucket.url}", MOVED_TO: self.bucket.url}
+        for operation in self._local.journal.summary().operations:
+            is_running = self._local.locks.holder(operation.plan.target) not in (None, os.getpid())
+            if operation.state is OperationState.OPEN and context.has_operation(operation) and not is_running:
+                self._local.journal.append(
+                    "operation-abandoned", {"operation": operation.operation_id, **closing_fields}
+                )
 
-    def _names(self) -> ContextNames:
+    def _read_context_names(self) -> ContextNames:
+        """Return the account, clusters, HSMs and tokens by which this context's local records are recognized."""
         context = self._context
         aws = self._aws()
         names = {*context.clusters, *(name for token in context.tokens for name in (token.name, token.cluster) if name)}

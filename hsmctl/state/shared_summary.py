@@ -1,7 +1,12 @@
-"""Stores the summary of the shared journal: in this machine's copy, and in the bucket for machines that have none.
+"""Caches the summary of a team's journal in this machine's copy, and in the bucket for machines that have none.
 
-A summary names the last entry that it covers by number and hash. It is used only if the journal has that entry, and
-the later entries are always read, so versions of hsmctl that write no summary can share the bucket.
+The shared journal is a series of numbered, hash-linked entries in S3. A `Chain` is the result of reading them, and the
+*summary* is its stored form. With it, `EntryLog` on a new CI runner downloads a few objects instead of the whole
+journal.
+
+A summary names the last entry that it covers by number and hash. It is used only if the journal has that entry, and the
+later entries are always read. So an outdated summary is harmless, and versions of hsmctl that write none can share the
+bucket.
 """
 
 from __future__ import annotations
@@ -20,7 +25,8 @@ from hsmctl.state.rules.lease import LOCKS
 from hsmctl.state.rules.summary_file import pack_summary, unpack_summary
 
 SUMMARY_KEY = f"{LOCKS}summary-{FORMAT}.gz"
-"""It has holds and operations, so it lies where `iam policy` lets only those roles write that may add entries."""
+"""The summary's key in the bucket. It contains holds and operations, so it is below `locks/`, which `iam policy` makes
+writable only for roles that may add entries."""
 _MOST_BEHIND = 2
 """The entries that the bucket's summary may lack before it is written again."""
 _SHARED_UP_TO = "summary shared up to"
@@ -29,7 +35,7 @@ _logger = logging.getLogger("hsmctl.team")
 
 
 class SharedSummary:
-    """The stored forms of a `Chain`."""
+    """Loads and stores a `Chain` as a summary, locally and in the bucket."""
 
     def __init__(self, bucket: BucketAccess, copy: StateCopy) -> None:
         self._bucket = bucket
@@ -37,7 +43,7 @@ class SharedSummary:
         self._stored_up_to = 0
 
     def load(self) -> Chain | None:
-        """Return this machine's summary, if it fits the entries of its copy."""
+        """Return the chain in this machine's summary; None if there is none, or it does not fit the copied entries."""
         self._stored_up_to = 0
         chain = unpack_summary(self._copy.bodies(SUMMARY_KEY).get(SUMMARY_KEY, b""), Chain.restore)
         if chain is None:
@@ -72,9 +78,12 @@ class SharedSummary:
         return chain, last_entry
 
     def share(self, chain: Chain, *, is_verified: bool = False) -> None:
-        """Write the summary to the bucket if that has none as new. A role that may not do so loses nothing.
+        """Write the summary to the bucket, unless that has one which is nearly as new.
 
-        `is_verified` says that the chain was just made of all entries, so that it replaces any other summary.
+        A failure is only logged, because a role without permission to write it loses nothing.
+
+        Args:
+            is_verified: Whether the chain was just built from all entries, so that it replaces any other summary.
         """
         if chain.problems or 0 <= chain.last - int(self._copy.note(_SHARED_UP_TO) or 0) <= _MOST_BEHIND:
             return

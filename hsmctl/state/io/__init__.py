@@ -1,1 +1,1 @@
-"""The files of the state folder, and the bucket in S3."""
+"""Reads and writes the files of this machine's state folder and the objects of a team's S3 bucket."""

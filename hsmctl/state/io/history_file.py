@@ -1,7 +1,13 @@
-"""The history of checks: an SQLite file in the state folder, readable only by its owner.
+"""Stores the history of checks in an SQLite file in the state folder, readable only by its owner.
 
-`PRAGMA user_version` is the version of the format. Older files are upgraded step by step, newer ones are refused. Old
-checks are deleted. The file contains labels, ids and counts, no secret.
+It has three things: the result of each sync check (a comparison of the keys on all HSMs), the time at which each key
+was first seen, and each cluster's `Memory`, the observations from which `status` derives unresolved problems. It
+contains labels, ids and counts, but no secret. Old checks are deleted.
+
+A *scope* names what a check compared, usually a cluster id. A *replica* is an HSM or token whose keys were read
+separately. The table `troubles` has the keys that differed, and `sightings` the times at which keys were first seen.
+
+`PRAGMA user_version` is the version of the format. Older files are upgraded step by step, and newer ones are refused.
 """
 
 from __future__ import annotations
@@ -29,7 +35,7 @@ MEMORY = timedelta(days=400)
 """How long checks are kept."""
 _WAIT_SECONDS = 1.0
 """How long to wait for another process that is writing."""
-_STEPS = (
+_MIGRATIONS = (
     """
     CREATE TABLE checks (
         id INTEGER PRIMARY KEY, at TEXT NOT NULL, scope TEXT NOT NULL, verdict TEXT NOT NULL, says TEXT NOT NULL,
@@ -52,47 +58,47 @@ _STEPS = (
     ) WITHOUT ROWID;
     """,
 )
-"""What each version adds to the one before."""
-VERSION = len(_STEPS)
-_OBSERVATIONS = "CREATE TABLE IF NOT EXISTS observations (cluster TEXT PRIMARY KEY, body BLOB NOT NULL)"
-"""Created by the first observation. A version ignores the tables that it does not know, so they need no new format."""
+"""For each version of the format, the SQL that upgrades the version before it."""
+VERSION = len(_MIGRATIONS)
+_CREATE_OBSERVATIONS = "CREATE TABLE IF NOT EXISTS observations (cluster TEXT PRIMARY KEY, body BLOB NOT NULL)"
+"""Creates the table for the first observation. Releases ignore unknown tables, so this needs no new format."""
 
 
 class SqliteHistory:
-    """The history in a file, which is created by the first record."""
+    """The `History` of this machine. Its file is created by the first write."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._turn = threading.RLock()
+        self._thread_lock = threading.RLock()
         """Threads that check several clusters wait here, because SQLite would give up after a second."""
 
     def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
-        """Record a check and the keys that it found. A check without replicas did not list the keys."""
+        """Store a check, and the keys that it found. `keys` is ignored if the check read no replica separately."""
         with self._transaction() as database:
-            compared = "SELECT 1 FROM checks JOIN replicas ON check_id = id WHERE scope = ? LIMIT 1"
-            known = check.replicas and database.execute(compared, (check.scope,)).fetchone()
-            _insert(database, check)
+            earlier_listing_query = "SELECT 1 FROM checks JOIN replicas ON check_id = id WHERE scope = ? LIMIT 1"
+            was_listed_before = check.replicas and database.execute(earlier_listing_query, (check.scope,)).fetchone()
+            _insert_check(database, check)
             if check.replicas:
-                _sight(database, check, keys, appeared=bool(known))
+                _update_first_seen(database, check, keys, appeared=bool(was_listed_before))
             # Two at a time: a clock that is years ahead for a moment must not delete the history.
             database.execute(
                 "DELETE FROM checks WHERE id IN"
                 " (SELECT id FROM (SELECT id, at FROM checks ORDER BY id LIMIT 1000) WHERE at < ? ORDER BY id LIMIT 2)",
-                (_text(check.at - MEMORY),),
+                (_time_text(check.at - MEMORY),),
             )
 
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
-        """Return the checks of one or all scopes in the order in which they were made, whatever the clock said."""
+        """Return the checks of one scope, or of all for None, in the order of storage, even if the clock jumped."""
         query = "SELECT id, at, scope, verdict, says, exit, keys FROM checks WHERE at >= :since"
         if scope is not None:
             query += " AND scope = :scope"
-        with self._reading() as database:
-            rows = database.execute(query, {"since": _text(since), "scope": scope})
-            return tuple(_past(database, row) for row in sorted(rows))
+        with self._open_for_reading() as database:
+            rows = database.execute(query, {"since": _time_text(since), "scope": scope})
+            return tuple(_load_check(database, row) for row in sorted(rows))
 
     def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
-        """Return the problems that releases up to ee147d6c have stored."""
-        with self._reading() as database:
+        """Return the problems that releases up to commit ee147d6c stored, before there were observations."""
+        with self._open_for_reading() as database:
             tables = _tables(database)
             queries = {
                 "problems": "SELECT subject, at, says, 'null' FROM problems WHERE scope = ?",
@@ -107,27 +113,27 @@ class SqliteHistory:
 
     def memory(self, cluster_id: str) -> Memory:
         """Return the observations of a cluster."""
-        with self._reading() as database:
-            return _memory(database, cluster_id)
+        with self._open_for_reading() as database:
+            return _load_memory(database, cluster_id)
 
     def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
-        """Change them in one transaction."""
+        """Apply `change` to a cluster's observations in one transaction, and return the stored result."""
         with self._transaction() as database:
-            database.execute(_OBSERVATIONS)
-            memory = change(_memory(database, cluster_id))
+            database.execute(_CREATE_OBSERVATIONS)
+            memory = change(_load_memory(database, cluster_id))
             database.execute("INSERT OR REPLACE INTO observations VALUES (?, ?)", (cluster_id, pack_memory(memory)))
             return memory
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
-        """Return when the keys that still exist in this scope were first found."""
-        with self._reading() as database:
+        """Return, for each key that still exists in this scope, when a check first found it."""
+        with self._open_for_reading() as database:
             rows = database.execute("SELECT class, key_id, label, first_seen FROM sightings WHERE scope = ?", (scope,))
             return {_identity(*row[:3]): datetime.fromisoformat(row[3]) for row in rows}
 
     @contextmanager
     def _transaction(self) -> Iterator[sqlite3.Connection]:
         """Open the database in one transaction, upgraded to this version."""
-        with self._turn, self._errors_translated():
+        with self._thread_lock, self._translate_errors():
             # Closing a descriptor of an existing file would release the locks that other threads have on it.
             if not self._path.exists():
                 private_folder(self._path.parent)
@@ -135,29 +141,33 @@ class SqliteHistory:
             with closing(sqlite3.connect(self._path, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
                 database.execute("PRAGMA foreign_keys = ON")
                 database.execute("BEGIN IMMEDIATE")
-                _bring_forward(database, self._path)
+                _upgrade_format(database, self._path)
                 yield database
                 database.execute("COMMIT")
 
     @contextmanager
-    def _reading(self) -> Iterator[sqlite3.Connection]:
-        """Open the database without a write lock, which a read-only folder does not give; empty if there is none."""
-        with self._turn, self._errors_translated():
+    def _open_for_reading(self) -> Iterator[sqlite3.Connection]:
+        """Open the database without a write lock, so that a read-only folder works too.
+
+        If the file does not exist or has no content, an empty database in memory stands in for it.
+        """
+        with self._thread_lock, self._translate_errors():
             name = self._path if self._path.exists() and self._path.stat().st_size else ":memory:"
             with closing(sqlite3.connect(name, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
                 database.execute("BEGIN")
-                _bring_forward(database, self._path)
+                _upgrade_format(database, self._path)
                 yield database
 
     @contextmanager
-    def _errors_translated(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
+        """Raise errors of SQLite, of the file system and of damaged content as `Unreachable`."""
         try:
             yield
         except (sqlite3.Error, OSError, ValueError) as error:
             raise Unreachable(str(self._path), reason(error), Command("doctor", cluster=None)) from error
 
 
-def _bring_forward(database: sqlite3.Connection, path: Path) -> None:
+def _upgrade_format(database: sqlite3.Connection, path: Path) -> None:
     """Upgrade the database to the format of this version.
 
     Raises:
@@ -166,7 +176,7 @@ def _bring_forward(database: sqlite3.Connection, path: Path) -> None:
     (version,) = database.execute("PRAGMA user_version").fetchone()
     if version > VERSION:
         raise Conflict(str(path), f"its format is {version}; this hsmctl reads up to {VERSION}", "update hsmctl")
-    for step in _STEPS[version:]:
+    for step in _MIGRATIONS[version:]:
         for statement in filter(str.strip, step.split(";")):
             database.execute(statement)
     if version < VERSION:
@@ -177,82 +187,95 @@ def _tables(database: sqlite3.Connection) -> set[str]:
     return {name for (name,) in database.execute("SELECT name FROM sqlite_master")}
 
 
-def _memory(database: sqlite3.Connection, cluster_id: str) -> Memory:
+def _load_memory(database: sqlite3.Connection, cluster_id: str) -> Memory:
     if "observations" in _tables(database):
         for (body,) in database.execute("SELECT body FROM observations WHERE cluster = ?", (cluster_id,)).fetchall():
             return unpack_memory(body)
     return Memory()
 
 
-def _insert(database: sqlite3.Connection, check: PastCheck) -> None:
-    row = (_text(check.at), check.scope, check.verdict, check.says, check.exit, check.keys)
-    number = database.execute(
+def _insert_check(database: sqlite3.Connection, check: PastCheck) -> None:
+    row = (_time_text(check.at), check.scope, check.verdict, check.says, check.exit, check.keys)
+    check_id = database.execute(
         "INSERT INTO checks (at, scope, verdict, says, exit, keys) VALUES (?, ?, ?, ?, ?, ?)", row
     ).lastrowid
     database.executemany(
-        "INSERT INTO replicas VALUES (?, ?, ?, ?)", [(number, one.name, one.keys, one.wrong) for one in check.replicas]
+        "INSERT INTO replicas VALUES (?, ?, ?, ?)",
+        [(check_id, replica.name, replica.keys, replica.wrong) for replica in check.replicas],
     )
     database.executemany(
         "INSERT INTO troubles VALUES (?, ?, ?, ?, ?, ?)",
-        [(number, *_columns(one.identity), one.replica, one.cell.value) for one in check.troubles],
+        [
+            (check_id, *_identity_columns(difference.identity), difference.replica, difference.cell.value)
+            for difference in check.troubles
+        ],
     )
 
 
-def _sight(database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity], *, appeared: bool) -> None:
-    """Record keys that are new in the scope, and remove missing ones unless an unreadable replica may hold them.
+def _update_first_seen(
+    database: sqlite3.Connection, check: PastCheck, keys: frozenset[Identity], *, appeared: bool
+) -> None:
+    """Store the time for keys that are new in the scope, and forget keys that are gone.
 
-    Only older versions read `appeared`: whether an earlier check listed the scope without these keys.
+    No key is forgotten if a replica could not be read, because the key may still be there.
+
+    Args:
+        appeared: Whether an earlier check listed this scope without the new keys. Only older releases read it.
     """
-    known = {
+    stored_keys = {
         _identity(*row)
         for row in database.execute("SELECT class, key_id, label FROM sightings WHERE scope = ?", (check.scope,))
     }
     database.executemany(
         "INSERT INTO sightings VALUES (?, ?, ?, ?, ?, ?)",
-        [(check.scope, *_columns(name), _text(check.at), appeared) for name in keys - known],
+        [(check.scope, *_identity_columns(name), _time_text(check.at), appeared) for name in keys - stored_keys],
     )
-    if all(one.keys is not None for one in check.replicas):
+    if all(replica.keys is not None for replica in check.replicas):
         database.executemany(
             "DELETE FROM sightings WHERE scope = ? AND class = ? AND key_id = ? AND label = ?",
-            [(check.scope, *_columns(name)) for name in known - keys],
+            [(check.scope, *_identity_columns(name)) for name in stored_keys - keys],
         )
 
 
-def _past(database: sqlite3.Connection, row: tuple[int, str, str, str, str, int, int]) -> PastCheck:
-    number, at, scope, verdict, says, code, keys = row
-    replicas = database.execute("SELECT name, keys, wrong FROM replicas WHERE check_id = ?", (number,))
+def _load_check(database: sqlite3.Connection, row: tuple[int, str, str, str, str, int, int]) -> PastCheck:
+    """Build a check from its row in `checks` and its rows in the other tables."""
+    check_id, checked_at, scope, verdict, says, exit_code, keys = row
+    replicas = database.execute("SELECT name, keys, wrong FROM replicas WHERE check_id = ?", (check_id,))
     troubles = database.execute(
-        "SELECT class, key_id, label, replica, cell FROM troubles WHERE check_id = ?", (number,)
+        "SELECT class, key_id, label, replica, cell FROM troubles WHERE check_id = ?", (check_id,)
     )
     return PastCheck(
-        at=datetime.fromisoformat(at),
+        at=datetime.fromisoformat(checked_at),
         scope=scope,
         verdict=verdict,
         says=says,
-        exit=code,
+        exit=exit_code,
         keys=keys,
-        replicas=tuple(PastReplica(name=name, keys=held, wrong=wrong) for name, held, wrong in replicas),
+        replicas=tuple(PastReplica(name=name, keys=key_count, wrong=wrong) for name, key_count, wrong in replicas),
         troubles=tuple(
-            PastProblem(identity=_identity(*each[:3]), replica=each[3], cell=Cell(each[4])) for each in troubles
+            PastProblem(
+                identity=_identity(*difference_row[:3]), replica=difference_row[3], cell=Cell(difference_row[4])
+            )
+            for difference_row in troubles
         ),
     )
 
 
-def _columns(name: Identity) -> tuple[str, bytes, bytes]:
-    return name.object_class.value, name.key_id, name.label
+def _identity_columns(identity: Identity) -> tuple[str, bytes, bytes]:
+    return identity.object_class.value, identity.key_id, identity.label
 
 
 def _identity(object_class: str, key_id: bytes, label: bytes) -> Identity:
     return Identity(ObjectClass(object_class), key_id, label)
 
 
-def _text(moment: datetime) -> str:
+def _time_text(moment: datetime) -> str:
     """Format a time as text, in a form that sorts correctly."""
     return moment.isoformat(timespec="microseconds")
 
 
 class History(Protocol):
-    """The checks made on this machine."""
+    """The stored checks and observations: `SqliteHistory` for one machine, `SharedHistory` for a team."""
 
     def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
         """Record a check and the keys that it found.
@@ -281,7 +304,10 @@ class History(Protocol):
         ...
 
     def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
-        """Change them, losing nothing that another process stores, and return them; raises the errors of `record`."""
+        """Apply `change` to a cluster's observations, and return the stored result.
+
+        Nothing is lost that another process stores at the same time. The errors are those of `record`.
+        """
         ...
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:

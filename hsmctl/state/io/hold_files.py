@@ -1,6 +1,10 @@
-"""Stores each hold in a file, `holds/CLUSTER.json` in the state folder.
+"""Stores this machine's holds, each in a file `holds/CLUSTER.json` in the state folder.
 
-Format 1: {"v": 1, "cluster_id", "reason", "set_at" (RFC 3339), "set_by"}. A file that cannot be read counts as a hold.
+A *hold* is a mark on a cluster: until an operator releases it, hsmctl deletes none of the cluster's HSMs or keys. So a
+file that cannot be read is an error that blocks deletions too, and never means "no hold". A team's shared state stores
+holds as the same text.
+
+Format 1: {"v": 1, "cluster_id", "reason", "set_at" (RFC 3339), "set_by"}.
 """
 
 from __future__ import annotations
@@ -25,10 +29,9 @@ class FileHolds:
         self._folder = folder
 
     def all(self) -> tuple[Hold, ...]:
-        """All holds, sorted by cluster.
+        """Return all holds, sorted by cluster.
 
-        Raises:
-            Conflict: a hold cannot be read; removals must then be refused.
+        Raises Conflict if a hold cannot be read; removals must then be refused.
         """
         try:
             paths = sorted(path for path in self._folder.iterdir() if path.suffix == ".json")
@@ -39,18 +42,17 @@ class FileHolds:
             what = f"the holds in {self._folder} cannot be read"
             raise Conflict(what, str(error.strerror), Command("doctor", cluster=None)) from error
         try:
-            return tuple(hold for path in paths if (hold := _read(path)))
+            return tuple(hold for path in paths if (hold := _read_hold(path)))
         except Conflict as error:
-            held = ", ".join(path.stem for path in paths)
-            raise Conflict(error.what, f"{error.why}; on hold: {held}", error.hint) from error
+            held_clusters = ", ".join(path.stem for path in paths)
+            raise Conflict(error.what, f"{error.why}; on hold: {held_clusters}", error.hint) from error
 
     def of(self, cluster_id: str) -> Hold | None:
-        """The hold on this cluster, or None.
+        """Return the hold on this cluster, or None.
 
-        Raises:
-            Conflict: the hold cannot be read; removals must then be refused.
+        Raises Conflict if the hold cannot be read; removals must then be refused.
         """
-        return _read(self._path(cluster_id))
+        return _read_hold(self._path(cluster_id))
 
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
@@ -69,26 +71,25 @@ class FileHolds:
 
 
 def hold_text(hold: Hold) -> str:
-    """A hold in its stored form."""
-    kept = {"cluster_id": hold.cluster_id, "reason": hold.reason, "set_at": hold.set_at.isoformat()}
-    return json.dumps({"v": VERSION, **kept, "set_by": hold.set_by}) + "\n"
+    """Return a hold as the line of JSON that is stored."""
+    fields = {"cluster_id": hold.cluster_id, "reason": hold.reason, "set_at": hold.set_at.isoformat()}
+    return json.dumps({"v": VERSION, **fields, "set_by": hold.set_by}) + "\n"
 
 
 def parse_hold(text: str | bytes, name: str) -> Hold:
-    """The hold in a stored text; `name` is its file in errors.
+    """Parse a stored hold. `name` says in error messages where the text came from.
 
-    Raises:
-        Conflict: it is damaged, or a newer hsmctl wrote it.
+    Raises Conflict if the text is damaged, or a newer hsmctl wrote it.
     """
     try:
-        kept = json_document(text)
-        if kept["v"] > VERSION:
-            raise Conflict(name, f"its format is {kept['v']}, this hsmctl reads up to {VERSION}", "update hsmctl")
+        document = json_document(text)
+        if document["v"] > VERSION:
+            raise Conflict(name, f"its format is {document['v']}, this hsmctl reads up to {VERSION}", "update hsmctl")
         return Hold(
-            cluster_id=str(kept["cluster_id"]),
-            reason=str(kept["reason"]),
-            set_at=datetime.fromisoformat(kept["set_at"]).astimezone(UTC),
-            set_by=str(kept["set_by"]),
+            cluster_id=str(document["cluster_id"]),
+            reason=str(document["reason"]),
+            set_at=datetime.fromisoformat(document["set_at"]).astimezone(UTC),
+            set_by=str(document["set_by"]),
         )
     except (ValueError, KeyError, TypeError) as error:
         hint = "repair the file, or delete it to release the hold"
@@ -97,8 +98,8 @@ def parse_hold(text: str | bytes, name: str) -> Hold:
         ) from error
 
 
-def _read(path: Path) -> Hold | None:
-    """The hold in a file, or None if the file does not exist."""
+def _read_hold(path: Path) -> Hold | None:
+    """Return the hold in a file, or None if the file does not exist."""
     try:
         return parse_hold(path.read_bytes(), str(path))
     except FileNotFoundError:
@@ -111,7 +112,10 @@ def _read(path: Path) -> Hold | None:
 
 
 def _refuse_broken_link(path: Path) -> None:
-    """A link to a volume that is not mounted looks like a missing file, but holds may be behind it."""
+    """Raise Conflict if the path or one of its parents is a dangling symbolic link.
+
+    A link to a volume that is not mounted looks like a missing file, although the volume may have holds.
+    """
     for link in (path, *path.parents):
         if link.is_symlink() and not link.exists():
             why = f"{link} is a link to {link.readlink()}, which does not exist"

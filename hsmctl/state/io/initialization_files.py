@@ -1,7 +1,12 @@
-"""Stores the progress of initializations in `ceremony/CLUSTER/`: `ceremony.json`, PEM documents and `transcript.txt`.
+"""Stores how far each cluster's initialization has come, so that a later command can continue it.
 
-Only their owner can read the files. Format 1 of ceremony.json has `"v": 1` and the fields of
-`cluster.rules.initialization.Ceremony`; times are in RFC 3339. Private keys are never stored here.
+An initialization fetches the cluster's CSR, verifies the hardware, has the CSR signed and submits the certificate. That
+can take several commands, for example with an offline CA. The folder `ceremony/CLUSTER/` in the state folder has the
+progress (`ceremony.json`), the CSR and certificates as PEM (the *documents*), and a log for auditors
+(`transcript.txt`).
+
+Only their owner can read the files, and private keys are never stored here. Format 1 of `ceremony.json` has `"v": 1`
+and the fields of `Initialization`; times are in RFC 3339.
 """
 
 from __future__ import annotations
@@ -33,23 +38,22 @@ class InitializationStore:
         self._clock = clock
 
     def load(self, cluster_id: str) -> Initialization:
-        """The stored progress, or an empty one.
+        """Return the stored progress, or an empty `Initialization` if none has begun.
 
-        Raises:
-            Conflict: a newer hsmctl wrote it, or it cannot be read.
+        Raises Conflict if a newer hsmctl wrote the file, or it cannot be read.
         """
         path = self._path(cluster_id, "ceremony.json")
         try:
-            kept = json_document(self._stored(cluster_id, path.name))
-            version = kept.pop("v")
+            fields = json_document(self._stored(cluster_id, path.name))
+            version = fields.pop("v")
             if version > VERSION:
                 raise Conflict(
                     str(path), f"its format is {version}, this hsmctl reads up to {VERSION}", "update hsmctl"
                 )
-            at = kept["submitted_at"]
-            kept["submitted_at"] = None if at is None else datetime.fromisoformat(at)
-            kept["statements"] = tuple(map(Statement.from_stored, kept["statements"]))
-            return Initialization(**kept)
+            submitted_at = fields["submitted_at"]
+            fields["submitted_at"] = None if submitted_at is None else datetime.fromisoformat(submitted_at)
+            fields["statements"] = tuple(map(Statement.from_stored, fields["statements"]))
+            return Initialization(**fields)
         except FileNotFoundError:
             return Initialization(cluster_id=cluster_id)
         except OSError as error:
@@ -60,17 +64,21 @@ class InitializationStore:
 
     def save(self, initialization: Initialization) -> None:
         """Store the progress durably."""
-        at = initialization.submitted_at
-        kept = {"v": VERSION, **asdict(initialization), "submitted_at": None if at is None else at.isoformat()}
-        self.keep(initialization.cluster_id, {"ceremony.json": json.dumps(kept, indent=2) + "\n"})
+        submitted_at = initialization.submitted_at
+        fields = {
+            "v": VERSION,
+            **asdict(initialization),
+            "submitted_at": None if submitted_at is None else submitted_at.isoformat(),
+        }
+        self.keep(initialization.cluster_id, {"ceremony.json": json.dumps(fields, indent=2) + "\n"})
 
     def keep(self, cluster_id: str, documents: Mapping[str, str]) -> None:
-        """Store documents by name."""
+        """Store documents, given as text by file name."""
         for name, text in documents.items():
             self._write(cluster_id, name, text)
 
     def document(self, cluster_id: str, name: str) -> str | None:
-        """A stored document, or None."""
+        """Return the text of the document with this file name, or None if there is none."""
         path = self._path(cluster_id, name)
         with explained(path, "read"):
             try:
@@ -80,8 +88,8 @@ class InitializationStore:
 
     def note(self, cluster_id: str, line: str) -> None:
         """Add a line to the transcript, with the time and the local user."""
-        who = os.environ.get("SUDO_USER") or getpass.getuser()
-        self._extend_transcript(cluster_id, f"{self._clock.now():%Y-%m-%dT%H:%M:%SZ} {who} {line}\n")
+        user_name = os.environ.get("SUDO_USER") or getpass.getuser()
+        self._extend_transcript(cluster_id, f"{self._clock.now():%Y-%m-%dT%H:%M:%SZ} {user_name} {line}\n")
 
     def _extend_transcript(self, cluster_id: str, text: str) -> None:
         path = self._path(cluster_id, TRANSCRIPT)
@@ -95,10 +103,11 @@ class InitializationStore:
                 os.close(descriptor)
 
     def transcript(self, cluster_id: str) -> tuple[str, ...]:
-        """The transcript's lines."""
+        """Return the lines of the transcript; empty if there is none."""
         return tuple((self.document(cluster_id, TRANSCRIPT) or "").splitlines())
 
     def _stored(self, cluster_id: str, name: str) -> str:
+        """Return a document's text, or raise FileNotFoundError. A team's store overrides this to read the bucket."""
         return self._path(cluster_id, name).read_text(errors="replace")
 
     def _write(self, cluster_id: str, name: str, text: str) -> None:

@@ -1,8 +1,12 @@
-"""The journal: a JSON Lines file that records each change with its time, user and source address.
+"""Stores this machine's journal: a JSON Lines file that records each change with its time, user and source address.
 
-Lines are only added, never rewritten. Each record holds the hash of the line before it, so a deleted or changed line
-is detected. If a crash left an incomplete line, a `recovered` record follows it. A secret value is refused before
-anything is written.
+The journal is both the audit trail and the only record from which an interrupted operation can be resumed. Most
+commands read only its *summary*, a cache of the records that still matter (`journal_summary_file.py`).
+
+Lines are only added, never rewritten. Each record holds the hash of the line before it, so a deleted or changed line is
+detected: if line 7 is edited, the hash in line 8 no longer fits. If a crash left an incomplete line, the next writer
+ends it and adds a `recovered` record, so that it does not count as damage. A secret value is refused before anything is
+written.
 """
 
 from __future__ import annotations
@@ -46,33 +50,36 @@ class FileJournal:
             Conflict: the journal was written by a newer hsmctl.
         """
         encoded = {name: plain(value) for name, value in fields.items()}
-        with self._locked() as descriptor:
-            last = _last_line(descriptor)
-            if last and not last.endswith(b"\n"):
-                last = self._write(descriptor, b"\n", last + b"\n", "recovered", {"torn_bytes": len(last)})
-            elif last:
-                parse_line(last, self.path)
-            self._write(descriptor, b"", last, kind, encoded)
+        with self._open_locked() as descriptor:
+            last_line = _last_line(descriptor)
+            if last_line and not last_line.endswith(b"\n"):
+                last_line = self._write(
+                    descriptor, b"\n", last_line + b"\n", "recovered", {"torn_bytes": len(last_line)}
+                )
+            elif last_line:
+                parse_line(last_line, self.path)
+            self._write(descriptor, b"", last_line, kind, encoded)
             os.fsync(descriptor)
 
     def summary(self) -> Summary:
-        """What the records say about the present.
+        """Return the journal's summary: its open operations, and the other records that still matter.
 
-        Raises:
-            Conflict: a record was written by a newer hsmctl.
+        Raises Conflict if a record was written by a newer hsmctl.
         """
         summary, _ = self._summary.read()
         return summary
 
     def discard_summary(self) -> None:
-        """Have the summary and the damage found again in all records."""
+        """Make the next read rebuild the summary, and search for damage, from all records."""
         self._summary.discard()
 
     def records(self, since: datetime | None = None) -> Iterator[Mapping[str, object]]:
-        """The records that `Journal.records` describes; incomplete and damaged lines are left out.
+        """Yield the records, oldest first, without incomplete and damaged lines.
 
-        Raises:
-            Conflict: a record was written by a newer hsmctl.
+        Raises Conflict if a record was written by a newer hsmctl.
+
+        Args:
+            since: Lets the result leave out older records, as in `Journal.records`; None yields all.
         """
         offset = self._summary.first_offset(since) if since else 0
         with open_journal(self.path) as stream:
@@ -80,7 +87,7 @@ class FileJournal:
             yield from filter(None, (parse_line(line, self.path) for line in stream))
 
     def size(self) -> int:
-        """The bytes written so far."""
+        """Return the size of the file in bytes; 0 if it does not exist."""
         with explained(self.path, "read"):
             if self.path.exists():
                 return self.path.stat().st_size
@@ -91,27 +98,30 @@ class FileJournal:
         self.append(DAMAGE_ACCEPTED, {"lines": list(lines)})
 
     def damaged(self) -> tuple[int, ...]:
-        """The numbers, from 1, of lines that cannot be read or are not what was written."""
+        """Return the numbers, from 1, of lines that cannot be read or were changed.
+
+        A hash that does not match is blamed on the line before the one that stores it.
+        """
         _, damage = self._summary.read()
         return tuple(sorted({*damage.unreadable, *(max(1, number - 1) for number in damage.broken)}))
 
     def unreadable(self) -> tuple[int, ...]:
-        """The numbers, from 1, of unreadable lines.
+        """Return the numbers, from 1, of unreadable lines that the operator has not accepted.
 
-        An incomplete last line counts until the next record, because the file may have been cut off there. Accepted
-        lines do not count. An empty file has lost its first.
+        An incomplete last line counts until the next record is written, because the file may have been cut off there. A
+        file that exists but is empty is reported as having lost line 1.
         """
         _, damage = self._summary.read()
         return tuple(damage.unreadable)
 
     def broken(self) -> tuple[int, ...]:
-        """The numbers, from 1, of lines whose stored hash does not match the line before them."""
+        """Return the numbers, from 1, of lines whose stored hash does not match the line before them."""
         _, damage = self._summary.read()
         return tuple(damage.broken)
 
     @contextmanager
-    def _locked(self) -> Iterator[int]:
-        """The open file, locked until the context ends."""
+    def _open_locked(self) -> Iterator[int]:
+        """Open the file for appending, and yield its descriptor under an exclusive lock."""
         with explained(self.path, "written"):
             private_folder(self.path.parent)
             descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -122,32 +132,42 @@ class FileJournal:
                 os.close(descriptor)
 
     def _write(self, descriptor: int, before: bytes, previous: _Line, kind: str, fields: Mapping[str, object]) -> _Line:
-        """Append `before` and one record; returns the record's line."""
+        """Append one record, and return its line.
+
+        Args:
+            before: Bytes to write first: the newline that an incomplete last line lacks, or nothing.
+            previous: The line whose hash the record stores; empty for the first record.
+        """
         record = new_record(kind, fields, self._clock, previous=line_digest(previous))
         line = json.dumps(record, separators=(",", ":")).encode() + b"\n"
-        left = memoryview(before + line)
-        while left:
-            left = left[os.write(descriptor, left) :]
+        unwritten = memoryview(before + line)
+        while unwritten:
+            unwritten = unwritten[os.write(descriptor, unwritten) :]
         return line
 
 
 def new_record(kind: str, fields: Mapping[str, object], clock: Clock, **links: object) -> dict[str, object]:
-    """A record with its time and author, which no field can replace.
+    """Build a record, stamped with its time and author. An item of `fields` cannot overwrite the stamp.
 
-    Raises:
-        TypeError: a field holds a secret, or a type that the journal cannot store.
+    Raises TypeError if a field holds a secret, or a type that the journal cannot store.
+
+    Args:
+        links: Further fields of the stamp, such as `previous`, the hash of the line before.
     """
-    stamp = {"v": VERSION, "kind": kind, "at": plain(clock.now()), **_who(), **links}
+    stamp = {"v": VERSION, "kind": kind, "at": plain(clock.now()), **_author_fields(), **links}
     return {**stamp, **store_advice({name: plain(value) for name, value in fields.items()}), **stamp}
 
 
 def operator_name() -> str:
-    """The user who runs hsmctl, also through sudo."""
+    """Return the name of the user who runs hsmctl; under sudo, that of the user who called sudo."""
     return os.environ.get("SUDO_USER") or _user_name(os.getuid())
 
 
-def _who() -> dict[str, object]:
-    """The local user, by user id because environment variables can be wrong, and the SSH client's address, if any."""
+def _author_fields() -> dict[str, object]:
+    """Return the fields that identify a record's author: local user, SSH client address and process.
+
+    `os_user` is looked up by user id, because environment variables can be wrong.
+    """
     source = os.environ.get("SSH_CONNECTION", "").split()
     return {
         "os_user": _user_name(os.getuid()),
@@ -165,10 +185,12 @@ def _user_name(uid: int) -> str:
 
 
 def plain(value: object) -> object:
-    """The value in a form that JSON can store.
+    """Convert a value, with all that it contains, to types that JSON can store.
 
-    Raises:
-        TypeError: the value is a secret, or has an unknown type.
+    Only known types are converted, which is what keeps a secret out of the journal. A dataclass field with the metadata
+    `stored as` is written under that name.
+
+    Raises TypeError if the value is a secret, or has an unknown type.
     """
     match value:
         case None | bool() | int() | float():
@@ -184,20 +206,21 @@ def plain(value: object) -> object:
         case Path() | Decimal():
             return str(value)
         case Mapping():
-            return {str(name): plain(each) for name, each in value.items()}
+            return {str(name): plain(member) for name, member in value.items()}
         case frozenset() | set():
-            return sorted(str(plain(each)) for each in value)
+            return sorted(str(plain(member)) for member in value)
         case list() | tuple():
-            return [plain(each) for each in value]
+            return [plain(member) for member in value]
     if is_dataclass(value) and not isinstance(value, type):
         return {
-            each.metadata.get("stored as", each.name): plain(getattr(value, each.name)) for each in fields_of(value)
+            data_field.metadata.get("stored as", data_field.name): plain(getattr(value, data_field.name))
+            for data_field in fields_of(value)
         }
     raise TypeError(f"the journal cannot store a {type(value).__name__}")
 
 
 def _last_line(descriptor: int) -> _Line:
-    """The file's last line with its newline; an incomplete line has none."""
+    """Return the file's last line with its newline; an incomplete line has none."""
     end = os.fstat(descriptor).st_size
     size = 65_536
     while b"\n" not in (tail := os.pread(descriptor, size, max(0, end - size)))[:-1] and size < end:

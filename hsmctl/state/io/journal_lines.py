@@ -1,4 +1,11 @@
-"""Reads the lines of the journal's file, and finds the damaged ones."""
+"""Opens and parses this machine's journal file, and tracks which of its lines are damaged.
+
+The journal is the append-only record of changes: one JSON object on each line, which stores in `previous` the SHA-256
+of the line before it. `FileJournal` and its summary cache both read it through this module.
+
+Two kinds of record excuse earlier damage. `recovered` follows a line that a crash left incomplete. `damage-accepted`
+lists the lines that an operator has acknowledged with `doctor --repair`.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +26,8 @@ from hsmctl.base.text_file import MIB
 VERSION = 1
 """The format that this version writes; it also reads all older ones."""
 DAMAGE_ACCEPTED = "damage-accepted"
-_LARGEST = 256 * MIB
-"""Room for about 50,000 operations."""
+_MAX_FILE_BYTES = 256 * MIB
+"""The largest journal that is read, in bytes: room for about 50,000 operations."""
 
 
 @contextmanager
@@ -37,9 +44,9 @@ def open_journal(path: Path) -> Iterator[BinaryIO]:
             yield BytesIO()
             return
         with stream:
-            if os.fstat(stream.fileno()).st_size > _LARGEST:
+            if os.fstat(stream.fileno()).st_size > _MAX_FILE_BYTES:
                 hint = "archive it: move it out of the state folder; its open operations can then no longer be resumed"
-                raise Conflict(str(path), f"larger than {_LARGEST // MIB} MiB", hint)
+                raise Conflict(str(path), f"larger than {_MAX_FILE_BYTES // MIB} MiB", hint)
             yield stream
 
 
@@ -70,7 +77,7 @@ def line_digest(line: bytes) -> str | None:
 
 @dataclass(kw_only=True)
 class LineDamage:
-    """The damage that was not accepted in the lines so far, by their numbers from 1."""
+    """The damaged lines among those read so far, by their numbers from 1, without those that were accepted."""
 
     line_count: int = 0
     last_digest: str | None = None
@@ -79,7 +86,7 @@ class LineDamage:
     """The lines whose stored hash does not match the line before them."""
 
     def add(self, line: bytes, record: Mapping[str, object] | None) -> None:
-        """Judge the next line; `record` is None if it cannot be read."""
+        """Check the next line of the file. `record` is its parsed content, or None if it cannot be parsed."""
         self.line_count += 1
         if record is None:
             self.unreadable.append(self.line_count)

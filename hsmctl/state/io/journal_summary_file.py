@@ -1,7 +1,11 @@
-"""Keeps the summary of the journal's file up to date, and stores it beside that file.
+"""Caches the summary of this machine's journal in a file beside it, so that a command reads only new lines.
 
-A stored summary has the checksum of the bytes that it covers. Whenever the journal has been written, that is compared
-again, so a journal that was edited, cut or replaced gets a new summary.
+The journal is the append-only record of changes, and its *summary* the small part that most commands need, such as the
+open operations. `FileJournal` gets the summary and the list of damaged lines from here.
+
+The cache has the checksum of the journal's bytes that it covers. Whenever the journal's size or times have changed, the
+checksum is compared again. If lines were only appended, they are added to the summary; a journal that was edited,
+truncated or replaced gets a new summary.
 """
 
 from __future__ import annotations
@@ -23,22 +27,22 @@ from hsmctl.change.rules.summary import Summarizer, Summary
 from hsmctl.state.io.journal_lines import LineDamage, open_journal, parse_line
 from hsmctl.state.rules.summary_file import pack_summary, unpack_summary
 
-_WORTH_STORING = 64 << 10
-"""Fewer bytes of the journal are read as fast as a summary."""
+_MIN_BYTES_TO_CACHE = 64 << 10
+"""The least number of journal bytes that is worth caching; fewer are parsed as fast as the cache."""
 _STORED_EVERY = 8 * MIB
-"""A command that runs out of time on a long journal leaves its progress to the next."""
+"""The cache is written after this many bytes, so that a command that times out saves its progress."""
 _SETTLED_SECONDS = 2.0
-"""A file system may give two writes the same time if they are no further apart."""
+"""Two writes that are at most this far apart may get the same time from the file system."""
 
 
 @dataclass(kw_only=True)
 class _Progress:
-    """The complete lines of the journal that were read."""
+    """The result of reading the first `size` bytes of the journal, which end with a complete line."""
 
     size: int = 0
     checksum: int = 0
     stamp: str = ""
-    """The identity, size and times that the file had when `checksum` was last compared with it."""
+    """The inode, size and times that the file had when `checksum` was last compared with it."""
     damage: LineDamage = field(default_factory=LineDamage)
     summarizer: Summarizer = field(default_factory=Summarizer)
 
@@ -81,21 +85,21 @@ class JournalSummaryFile:
             return progress.summarizer.summary_with(last_records), damage
 
     def first_offset(self, since: datetime) -> int:
-        """Return the byte at which the records since a time and their operations begin."""
+        """Return the byte offset from which to read the records since a time, with the starts of their operations."""
         with self._lock:
             progress, _ = self._catch_up()
             offset = progress.summarizer.first_position(since)
             return progress.size if offset is None else offset
 
     def discard(self) -> None:
-        """Have the next reader make the summary again from all records."""
+        """Make the next read rebuild the summary from all records."""
         with self._lock:
             self._progress = _Progress()
 
     def _catch_up(self) -> tuple[_Progress, bytes]:
-        """Take in the new lines; also returns the last line if it has no end yet."""
+        """Read the new lines. Return the progress, and the last line if it has no newline yet, or else b""."""
         progress = self._progress or self._load()
-        stamp = _stamp(self._journal)
+        stamp = _file_stamp(self._journal)
         incomplete_line = b""
         with open_journal(self._journal) as stream:
             is_untouched = bool(stamp) and stamp == progress.stamp
@@ -115,7 +119,7 @@ class JournalSummaryFile:
                     self._store(progress)
                     stored_size = progress.size
         # While an operation writes, storing each of its steps would cost more than reading them again.
-        if has_settled or progress.size - stored_size >= _WORTH_STORING:
+        if has_settled or progress.size - stored_size >= _MIN_BYTES_TO_CACHE:
             self._store(progress)
         return progress, incomplete_line
 
@@ -134,13 +138,16 @@ class JournalSummaryFile:
             return _Progress()
 
     def _store(self, progress: _Progress) -> None:
-        if progress.size >= _WORTH_STORING:
+        if progress.size >= _MIN_BYTES_TO_CACHE:
             with suppress(OSError):  # a full disk or a read-only folder only costs time
                 write_private(self._path, pack_summary(progress.stored()))
 
 
-def _stamp(path: Path) -> str:
-    """Return a text that every write of the file changes; empty if the next write might not change it."""
+def _file_stamp(path: Path) -> str:
+    """Return a text that changes with every write of the file, so that an unchanged file needs no checksum.
+
+    It is empty if the file cannot be examined, or was written so recently that another write could get the same times.
+    """
     with suppress(OSError):
         status = path.stat()
         if abs(time.time() - status.st_ctime) > _SETTLED_SECONDS:

@@ -1,4 +1,8 @@
-"""The labels that the last listing of each cluster had, for the shell's completion, which must not log in."""
+"""Caches the key labels of each cluster in the state folder, for tab completion in the shell.
+
+Completion must not log in to an HSM, so it offers the labels that `key list` or `sync check` saw last. Each cluster has
+a file with one label on each line.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from hsmctl.base.settings import Settings
 
 
 def store_key_names(settings: Settings, cluster_id: str, labels: Iterable[str]) -> None:
-    """Replace the labels of a cluster. They are only a convenience, so a failure is no error."""
+    """Replace the cached labels of a cluster. They are only a convenience, so a failed write is ignored."""
     content = "\n".join(sorted({label for label in labels if label.isprintable()})).encode()
     path = _folder(settings) / cluster_id
     with suppress(OSError):
@@ -28,6 +32,7 @@ def stored_key_names(settings: Settings) -> Iterator[tuple[str, str]]:
 
 
 def _folder(settings: Settings) -> Path:
+    """Return the cache folder, which is separate for each context name, AWS profile, region and endpoint."""
     context = settings.context
-    place = ascii((context.name, context.profile, context.region, context.endpoint_url))
-    return settings.state_folder / "key-names" / sha256(place.encode()).hexdigest()[:16]
+    context_identity = ascii((context.name, context.profile, context.region, context.endpoint_url))
+    return settings.state_folder / "key-names" / sha256(context_identity.encode()).hexdigest()[:16]

@@ -1,4 +1,9 @@
-"""File locks between processes of this machine; the kernel frees a lock when its process ends."""
+"""Keeps two processes of this machine from changing the same cluster, host or token at once.
+
+`Operations` holds the lock that is named after its target while a change runs. Each lock is an `flock` on a file in the
+state folder, so the kernel frees it when its process ends, even after a crash. The file contains the holder's process
+id, for messages. A team adds a lease in S3 (`shared_locks.py`).
+"""
 
 from __future__ import annotations
 
@@ -32,12 +37,12 @@ class FileLocks:
             private_folder(self._folder)
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            raise _not_locked(path, error) from error
+            raise _lock_error(path, error) from error
         try:
             try:
-                _take(descriptor, name)
+                _acquire(descriptor, name)
             except OSError as error:
-                raise _not_locked(path, error) from error
+                raise _lock_error(path, error) from error
             try:
                 yield
             finally:
@@ -46,27 +51,27 @@ class FileLocks:
             os.close(descriptor)
 
     def holder(self, name: str) -> int | None:
-        """The id of the process that holds the lock, or None."""
+        """Return the id of the process that holds the lock, or None."""
         try:
             with self._path(name).open() as file:
                 pid = int(file.read())
                 os.kill(pid, 0)
-                return pid if _is_locked(file.fileno()) else None  # another program can have got a killed holder's id
+                return pid if _is_locked(file.fileno()) else None  # a killed holder's pid may have been reused
         except (OSError, ValueError):
             return None
 
     def holder_elsewhere(self, name: str) -> str:  # noqa: ARG002 - the interface
-        """Empty: other machines do not use these files."""
+        """Return an empty text, because no other machine can hold these locks."""
         return ""
 
     def confirm(self, name: str) -> None:
-        """A file lock cannot be lost while its process lives."""
+        """Do nothing, because a file lock cannot be lost while its process lives."""
 
     def _path(self, name: str) -> Path:
         return self._folder / f"{quote(name, safe='')}.lock"
 
 
-def _not_locked(path: Path, error: OSError) -> Conflict:
+def _lock_error(path: Path, error: OSError) -> Conflict:
     return Conflict(f"{path} cannot be locked", str(error.strerror), Command("doctor", cluster=None))
 
 
@@ -78,7 +83,7 @@ def _is_locked(descriptor: int) -> bool:
     return False
 
 
-def _take(descriptor: int, name: str) -> None:
+def _acquire(descriptor: int, name: str) -> None:
     """Lock the file and write our pid into it; the error names the process that holds it."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

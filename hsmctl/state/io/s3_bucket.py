@@ -1,4 +1,9 @@
-"""A folder of an S3 bucket, written with If-None-Match and If-Match (S3 user guide, conditional writes)."""
+"""Reads and writes the objects below a prefix of an S3 bucket, in which a team keeps its shared state.
+
+Every write is conditional (If-None-Match or If-Match; see "conditional writes" in the S3 user guide). That
+compare-and-swap is all that the shared journal and locks need to coordinate several machines. An object's *version*
+here is its ETag, not an S3 version id. `BucketAccess` wraps this class and handles outages.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,7 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.state_url import StateUrl
 
 LARGEST_OBJECT = 32 << 20
-"""Bytes that an object may have."""
+"""The largest size of an object, in bytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,19 +46,18 @@ class Bucket(Protocol):
     """
 
     def encryption_key(self) -> str:
-        """The KMS key that encrypts new objects.
+        """Return the KMS key that encrypts new objects.
 
-        Raises:
-            Denied: the bucket is public, or has no KMS key.
+        Raises Denied if the bucket is public, or has no KMS key.
         """
         ...
 
     def versions(self, folder: str, after: str = "") -> Mapping[str, str]:
-        """The version of each object in a folder whose key sorts after `after`."""
+        """Return the version, by key, of each object in a folder whose key sorts after `after`."""
         ...
 
     def get(self, key: str) -> BucketObject | None:
-        """The object; None if there is none."""
+        """Return the object with this key, or None if there is none."""
         ...
 
     def put(self, key: str, body: bytes, replaces: str | None) -> str | None:
@@ -64,8 +68,9 @@ class Bucket(Protocol):
         ...
 
 
-_ANOTHER_WRITER = ("PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey")
-_EVERYBODY = ("/global/AllUsers", "/global/AuthenticatedUsers")
+_WRITE_CONFLICT_CODES = ("PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey")
+"""The error codes with which S3 refuses a conditional write because the object has changed."""
+_PUBLIC_GRANTEES = ("/global/AllUsers", "/global/AuthenticatedUsers")
 _CHECK_SECONDS = 300.0
 """After this time a running process checks again that the bucket is private and encrypted."""
 
@@ -77,27 +82,29 @@ class S3Bucket:
         self._url = url
         self._new_client = client
         self._clock = clock
-        self._checked: tuple[float, Mapping[str, str]] | None = None
+        self._cached_write_options: tuple[float, Mapping[str, str]] | None = None
 
     def encryption_key(self) -> str:
-        """The KMS key that encrypts new objects."""
+        """Return the KMS key that encrypts new objects."""
         return self._write_options().get("SSEKMSKeyId", "alias/aws/s3")
 
     def versions(self, folder: str, after: str = "") -> Mapping[str, str]:
-        """The ETag of each object in a folder whose key sorts after `after`."""
+        """Return the ETag, by key, of each object in a folder whose key sorts after `after`."""
         prefix = self._url.prefix
-        found = dict[str, str]()
+        etags_by_key = dict[str, str]()
         start = {"StartAfter": prefix + after} if after else {}
         while True:
             with translated("s3:ListBucket"):
                 page = self._call("list_objects_v2", Prefix=prefix + folder, **start)
-            found |= {each["Key"].removeprefix(prefix): each["ETag"] for each in page.get("Contents", ())}
+            etags_by_key |= {
+                s3_object["Key"].removeprefix(prefix): s3_object["ETag"] for s3_object in page.get("Contents", ())
+            }
             if not page.get("IsTruncated"):
-                return found
+                return etags_by_key
             start = {"ContinuationToken": page["NextContinuationToken"]}
 
     def get(self, key: str) -> BucketObject | None:
-        """The object; None if there is none. One that is too large is empty, so that it counts as damaged."""
+        """Return the object, or None if there is none. One that is too large gets an empty body, as if damaged."""
         with translated("s3:GetObject"):
             answer = self._call("get_object", "NoSuchKey", Key=self._url.prefix + key)
             if not answer:
@@ -108,7 +115,10 @@ class S3Bucket:
         return BucketObject(body, answer["ETag"], now - answer["LastModified"])
 
     def put(self, key: str, body: bytes, replaces: str | None) -> str | None:
-        """Write an object if its ETag is `replaces`, or with None if it does not exist."""
+        """Write an object if its ETag is `replaces`, or with None if it does not exist.
+
+        Returns the new ETag, or None if another writer was first.
+        """
         if len(body) > LARGEST_OBJECT:
             raise Conflict(
                 key, f"it would be larger than {LARGEST_OBJECT >> 20} MiB", "split the change into smaller ones"
@@ -117,20 +127,23 @@ class S3Bucket:
         # A bucket with Object Lock needs a checksum, and the SDK's own can be switched off.
         options["ContentMD5"] = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
         with translated("s3:PutObject"):
-            answer = self._call("put_object", *_ANOTHER_WRITER, Key=self._url.prefix + key, Body=body, **options)
+            answer = self._call("put_object", *_WRITE_CONFLICT_CODES, Key=self._url.prefix + key, Body=body, **options)
         if answer:
             return str(answer["ETag"])
         # The SDK repeats a request whose answer was lost, so the other writer can be its own first try.
-        there = self.get(key)
-        return there.version if there and there.body == body else None
+        stored = self.get(key)
+        return stored.version if stored and stored.body == body else None
 
     def _write_options(self) -> Mapping[str, str]:
-        """The bucket's own encryption as options of a request, because many bucket policies require them."""
+        """Check that the bucket is private and encrypted, and return the encryption options for PutObject.
+
+        They repeat the bucket's default encryption, because many bucket policies require them in each request.
+        """
         now = self._clock.monotonic()
-        if self._checked is None or now - self._checked[0] > _CHECK_SECONDS:
+        if self._cached_write_options is None or now - self._cached_write_options[0] > _CHECK_SECONDS:
             self._refuse_public()
-            self._checked = now, self._encryption()
-        return self._checked[1]
+            self._cached_write_options = now, self._read_default_encryption()
+        return self._cached_write_options[1]
 
     def _refuse_public(self) -> None:
         name = self._url.bucket
@@ -141,11 +154,12 @@ class S3Bucket:
             raise Denied("the bucket is public", "its policy allows public access", hint)
         with translated("s3:GetBucketAcl"):
             grants = self._call("get_bucket_acl").get("Grants", ())
-        if any(grant.get("Grantee", {}).get("URI", "").endswith(_EVERYBODY) for grant in grants):
+        if any(grant.get("Grantee", {}).get("URI", "").endswith(_PUBLIC_GRANTEES) for grant in grants):
             hint = AwsCommand(f"s3api put-bucket-acl --bucket {name} --acl private")
             raise Denied("the bucket is public", "its ACL allows public access", hint)
 
-    def _encryption(self) -> Mapping[str, str]:
+    def _read_default_encryption(self) -> Mapping[str, str]:
+        """Return the bucket's default KMS encryption as options of PutObject; raise Denied if it has none."""
         with translated("s3:GetEncryptionConfiguration"):
             answer = self._call("get_bucket_encryption", "ServerSideEncryptionConfigurationNotFoundError")
         for rule in answer.get("ServerSideEncryptionConfiguration", {}).get("Rules", ()):
@@ -153,12 +167,12 @@ class S3Bucket:
             if default.get("SSEAlgorithm", "").startswith("aws:kms"):
                 key = default.get("KMSMasterKeyID")
                 return {"ServerSideEncryption": default["SSEAlgorithm"], **({"SSEKMSKeyId": key} if key else {})}
-        wanted = json.dumps({"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]})
+        kms_configuration = json.dumps({"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]})
         call = f"s3api put-bucket-encryption --bucket {self._url.bucket} --server-side-encryption-configuration"
-        raise Denied("the bucket is not encrypted with a KMS key", "", AwsCommand(f"{call} '{wanted}'"))
+        raise Denied("the bucket is not encrypted with a KMS key", "", AwsCommand(f"{call} '{kms_configuration}'"))
 
     def _call(self, operation: str, *expected: str, **options: object) -> Mapping[str, Any]:
-        """The answer to a request; empty if S3 answers with one of the expected error codes."""
+        """Call S3 and return its response, or an empty mapping if it fails with one of the `expected` codes."""
         from botocore.exceptions import ClientError
 
         try:

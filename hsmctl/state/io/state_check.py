@@ -1,4 +1,9 @@
-"""Finds what is wrong with the files of the state folder, with a repair for each problem."""
+"""Checks the files of this machine's state folder for `hsmctl doctor`.
+
+The folder has the journal, holds, locks and results of checks. This module finds a full disk, wrong owners and modes,
+damaged files and files of a newer release. Each problem has a next step for the operator. If it can be fixed without
+losing anything, it also has a function that `doctor --repair` calls.
+"""
 
 from __future__ import annotations
 
@@ -42,6 +47,7 @@ class StateProblem:
     """Something that is wrong with the files of the state folder, and the function that repairs it, if any."""
 
     says: str
+    """What is wrong, as a sentence for the operator."""
     next_step: str
     repair: Callable[[], None] | None = None
     """Repairs it without losing anything; None if the operator has to decide."""
@@ -51,27 +57,32 @@ def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -
     """Yield every problem of a state folder; `read` reads a file as commands do, and raises their error."""
     nearest = next(path for path in (folder, *folder.parents) if os.path.lexists(path))
     if nearest != folder or not folder.is_dir():
-        yield from _write_failure(folder, nearest)
+        yield from _check_writable(folder, nearest)
         return
-    yield from [*_disk(folder), *_access(folder, 0o700)] or _write_failure(folder, folder)
-    for path in _matching(folder, _FOLDERS):
-        yield from _access(path, 0o700)
-    for path in _matching(folder, ("locks/*",)):
-        yield from _access(path, 0o600)
-    for path in _matching(folder, _FILES):
-        yield from _access(path, 0o600)
+    yield from [*_check_disk(folder), *_check_permissions(folder, 0o700)] or _check_writable(folder, folder)
+    for path in _matching_paths(folder, _FOLDERS):
+        yield from _check_permissions(path, 0o700)
+    for path in _matching_paths(folder, ("locks/*",)):
+        yield from _check_permissions(path, 0o600)
+    for path in _matching_paths(folder, _FILES):
+        yield from _check_permissions(path, 0o600)
         if os.access(path, os.R_OK):
-            yield from _journal(FileJournal(path, clock), path) if path.name == JOURNAL else _content(path, read)
+            yield from (
+                _check_journal(FileJournal(path, clock), path) if path.name == JOURNAL else _check_content(path, read)
+            )
 
 
-def _matching(folder: Path, patterns: Iterable[str]) -> list[Path]:
-    """Return the paths that can be looked at, without temporary files and those that were set aside."""
+def _matching_paths(folder: Path, patterns: Iterable[str]) -> list[Path]:
+    """Return the accessible paths that match the patterns, without hidden files and those renamed to `.damaged`."""
     names = (name for pattern in patterns for name in sorted(glob(pattern, root_dir=folder)))  # noqa: PTH207
     return [folder / name for name in names if ".damaged" not in name and os.access(folder / name, os.F_OK)]
 
 
-def _write_failure(folder: Path, nearest: Path) -> Iterator[StateProblem]:
-    """Try a temporary file in the nearest path that exists: modes do not show all that refuses one."""
+def _check_writable(folder: Path, nearest: Path) -> Iterator[StateProblem]:
+    """Yield a problem if no temporary file can be created in `nearest`, the folder or its closest existing parent.
+
+    A real attempt is needed, because file modes do not show every reason for a refusal.
+    """
     try:
         with TemporaryFile(dir=nearest):
             pass
@@ -80,8 +91,8 @@ def _write_failure(folder: Path, nearest: Path) -> Iterator[StateProblem]:
         yield StateProblem(says=says, next_step="set HSMCTL_STATE_HOME to a folder that you can write")
 
 
-def _disk(folder: Path) -> Iterator[StateProblem]:
-    """Check whether something can be written."""
+def _check_disk(folder: Path) -> Iterator[StateProblem]:
+    """Yield a problem if the file system is read-only or full."""
     disk = os.statvfs(folder)
     if disk.f_flag & os.ST_RDONLY:
         yield StateProblem(says=f"{folder} is on a read-only file system", next_step="set HSMCTL_STATE_HOME")
@@ -89,8 +100,8 @@ def _disk(folder: Path) -> Iterator[StateProblem]:
         yield StateProblem(says=f"the disk of {folder} is full", next_step=f"df -h {quote(str(folder))}")
 
 
-def _access(path: Path, mode: int) -> Iterator[StateProblem]:
-    """Check whether a file belongs to this user alone."""
+def _check_permissions(path: Path, mode: int) -> Iterator[StateProblem]:
+    """Yield a problem unless the path belongs to this user, who has the permissions `mode`, and nobody else has any."""
     status = path.stat()
     name = quote(str(path))
     if status.st_uid != os.geteuid():
@@ -107,7 +118,8 @@ def _access(path: Path, mode: int) -> Iterator[StateProblem]:
         )
 
 
-def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
+def _check_journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
+    """Yield a problem if lines of the journal are unreadable or were changed. Its repair accepts those lines."""
     try:
         damaged = journal.unreadable()
         changed = journal.broken()
@@ -134,12 +146,12 @@ def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
         )
 
 
-def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProblem]:
-    """Check whether the content can be read, and by this version."""
+def _check_content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProblem]:
+    """Yield a problem if the file is empty, damaged, or in a format that this version does not write."""
     try:
         if not path.stat().st_size:
             yield _damage_problem(path, "is empty")
-        elif path.suffix in _VERSIONS and (version := _VERSIONS[path.suffix](path)) != _VERSION:
+        elif path.suffix in _VERSION_READERS and (version := _VERSION_READERS[path.suffix](path)) != _VERSION:
             yield StateProblem(says=f"{path} has format {version}", next_step="update hsmctl")
         else:
             read(path)
@@ -152,9 +164,14 @@ def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProble
 
 
 def _damage_problem(path: Path, says: str) -> StateProblem:
-    # Without the file its cluster is not on hold any more.
-    first = Command("sync check", cluster=SAME_CLUSTER) + "; if the HSMs agree: " if path.parent.name == "holds" else ""
-    return StateProblem(says=f"{path} {says}", next_step=first + f"mv {quote(str(path))} {quote(f'{path}.damaged')}")
+    """Return the problem of a damaged file, with the advice to move it aside. `says` follows the path."""
+    # Moving a hold's file releases the hold, so the operator should check the cluster first.
+    precaution = (
+        Command("sync check", cluster=SAME_CLUSTER) + "; if the HSMs agree: " if path.parent.name == "holds" else ""
+    )
+    return StateProblem(
+        says=f"{path} {says}", next_step=precaution + f"mv {quote(str(path))} {quote(f'{path}.damaged')}"
+    )
 
 
 def _version_of_document(path: Path) -> object:
@@ -162,6 +179,7 @@ def _version_of_document(path: Path) -> object:
 
 
 def _version_of_database(path: Path) -> object:
+    """Return the format version of an SQLite file; raise ValueError if it fails SQLite's integrity check."""
     with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True, timeout=1)) as database:
         (result,) = database.execute("PRAGMA quick_check(1)").fetchone()
         if result != "ok":
@@ -171,4 +189,7 @@ def _version_of_database(path: Path) -> object:
 
 _VERSION = 1
 """The format of every file of the state folder that this version writes."""
-_VERSIONS: Mapping[str, Callable[[Path], object]] = {".json": _version_of_document, ".sqlite": _version_of_database}
+_VERSION_READERS: Mapping[str, Callable[[Path], object]] = {
+    ".json": _version_of_document,
+    ".sqlite": _version_of_database,
+}

@@ -1,1 +1,1 @@
-"""The formats of what is stored."""
+"""The formats of stored state, and the rules that interpret it. Nothing here does I/O."""

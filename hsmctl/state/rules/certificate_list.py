@@ -1,4 +1,12 @@
-"""The one list of a cluster's certificates: when each expires, what depends on it, and whether that needs an alarm."""
+"""Judges a cluster's certificates: when each expires, what depends on it, and whether that needs an alarm.
+
+The input is the stored *readings* (`certificates.py`): the trust anchors for mutual TLS, the hosts' client
+certificates, the certificates that are *stored* in the HSMs, and those of *integrations* (servers such as nginx that
+use a key in the HSM). `status` and the metrics use the resulting list, so they agree.
+
+Not every expiry matters. After a renewal the old certificate often stays in the HSM; it is then *superseded* and raises
+no alarm. An operator can also *dismiss* a certificate.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +36,12 @@ class CertificateStanding(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedCertificate:
-    """One entry of the list."""
+    """One certificate, with its expiry and the judgement of it."""
 
     kind: CertificateKind
     name: str
-    """As in `SeenCertificate`; for the cluster's own, what it certifies, such as `hsm`."""
+    """A trust anchor's reference, a client's file, a label, or an integration's name. For a certificate that AWS
+    reports with the cluster, it is what the certificate certifies, such as `hsm`."""
     host: str = ""
     subject: str = ""
     sha256: str = ""
@@ -42,7 +51,7 @@ class ListedCertificate:
     needed_by: str
     """What fails when it expires."""
     read_at: datetime | None = None
-    """None for the cluster's own, which are always read anew."""
+    """When it was last read; None for those that AWS reports with the cluster, which are always current."""
 
     @property
     def about(self) -> str:
@@ -74,7 +83,7 @@ class ListedCertificate:
 
     @property
     def short_fingerprint(self) -> str:
-        """Return the name that tells it from a key or another certificate with its label."""
+        """The start of its SHA-256, which tells it from a key or another certificate with the same label."""
         return f"sha256:{self.sha256[:_FINGERPRINT_DIGITS]}"
 
     @property
@@ -89,7 +98,7 @@ class ListedCertificate:
 
 
 def standing_at(now: datetime, expires: datetime, notice: timedelta = EXPIRES_SOON) -> CertificateStanding:
-    """Return the standing of a certificate in use; `notice` is how long before its end it is reported."""
+    """Return whether a certificate is valid, expiring or expired. It is expiring within `notice` of its expiry."""
     if expires <= now:
         return CertificateStanding.EXPIRED
     if expires - now <= notice:
@@ -98,12 +107,19 @@ def standing_at(now: datetime, expires: datetime, notice: timedelta = EXPIRES_SO
 
 
 def renewal_notice(not_before: datetime, not_after: datetime) -> timedelta:
-    """Return how long before its end a server's certificate is due: short ones are renewed after two thirds."""
+    """Return how long before its expiry a server's certificate is reported.
+
+    That is a third of its lifetime, and at most 30 days. Short-lived certificates are renewed after two thirds, so one
+    for 6 days is reported only in its last 2.
+    """
     return min(EXPIRES_SOON, (not_after - not_before) / 3)
 
 
 def list_certificates(readings: Iterable[CertificateReading], now: datetime) -> Iterator[ListedCertificate]:
-    """Yield each certificate of these readings once. A stored one that an integration uses is that integration's."""
+    """Yield the certificates of these readings, merging the copies within a reading.
+
+    A certificate that is stored in the HSM and used by an integration is listed only for the integration.
+    """
     readings = list(readings)
     integrations = (reading for reading in readings if reading.kind is CertificateKind.INTEGRATION)
     served = {certificate.sha256 for reading in integrations for certificate in reading.certificates}
@@ -114,10 +130,11 @@ def list_certificates(readings: Iterable[CertificateReading], now: datetime) -> 
                 name = certificate.name if reading.kind is CertificateKind.INTEGRATION else ""
                 copies_by_name.setdefault((name, certificate.sha256), []).append(certificate)
         for copies in copies_by_name.values():
-            yield _listed(reading, copies, now)
+            yield _list_entry(reading, copies, now)
 
 
-def _listed(reading: CertificateReading, copies: Sequence[SeenCertificate], now: datetime) -> ListedCertificate:
+def _list_entry(reading: CertificateReading, copies: Sequence[SeenCertificate], now: datetime) -> ListedCertificate:
+    """Build the entry for one certificate from its copies, such as one for each SDK component of a host."""
     certificate = copies[0]
     parts = tuple(dict.fromkeys(copy.part for copy in copies))
     return ListedCertificate(
@@ -128,13 +145,13 @@ def _listed(reading: CertificateReading, copies: Sequence[SeenCertificate], now:
         sha256=certificate.sha256,
         key_id=certificate.key_id,
         expires=certificate.not_after,
-        standing=_standing(reading, certificate, now),
-        needed_by=printable(_needed_by(reading, certificate, parts)),
+        standing=_judge_certificate(reading, certificate, now),
+        needed_by=printable(_describe_dependents(reading, certificate, parts)),
         read_at=reading.at,
     )
 
 
-def _standing(reading: CertificateReading, certificate: SeenCertificate, now: datetime) -> CertificateStanding:
+def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate, now: datetime) -> CertificateStanding:
     if certificate.is_dismissed:
         return CertificateStanding.DISMISSED
     if reading.kind is CertificateKind.STORED and _is_superseded(certificate, reading.certificates, now):
@@ -145,8 +162,12 @@ def _standing(reading: CertificateReading, certificate: SeenCertificate, now: da
 
 
 def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificate], now: datetime) -> bool:
-    """Return whether it has a successor, or is an issuer that was stored only for certificates that have one."""
-    if any(_succeeds(other, certificate, now) for other in stored):
+    """Return whether a stored certificate is no longer needed.
+
+    That is so if it has a successor. It is also so for a CA certificate without a key id, once every stored certificate
+    that it issued is superseded or dismissed.
+    """
+    if any(_is_successor(other, certificate, now) for other in stored):
         return True
     others = [other for other in stored if other.sha256 != certificate.sha256]
     issued = _issued_by(certificate, others)
@@ -155,12 +176,17 @@ def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificat
     return all(other.is_dismissed or _is_superseded(other, others, now) for other in issued)
 
 
-def _succeeds(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
+def _is_successor(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
+    """Return whether `new` replaces `old`.
+
+    It must be valid already and expire later. It must also have the same key, or be a reissue for the same subject with
+    a new key of the same algorithm.
+    """
     if new.not_after <= old.not_after or new.not_before > now:
         return False
     if new.key_sha256 == old.key_sha256:
         return True
-    # A new key replaces neither one of another type, which a server offers beside it, nor a CA's, which has signed.
+    # A server can offer RSA and EC side by side, and an old CA certificate is still needed for what it signed.
     is_alike = (new.subject, new.key_algorithm) == (old.subject, old.key_algorithm)
     return is_alike and bool(old.subject) and not old.is_authority and new.not_before >= old.not_before
 
@@ -171,7 +197,8 @@ def _issued_by(issuer: SeenCertificate, stored: Iterable[SeenCertificate]) -> li
     return [other for other in stored if other.issuer == issuer.subject and other.subject != issuer.subject]
 
 
-def _needed_by(reading: CertificateReading, certificate: SeenCertificate, parts: Sequence[str]) -> str:
+def _describe_dependents(reading: CertificateReading, certificate: SeenCertificate, parts: Sequence[str]) -> str:
+    """Describe what fails when the certificate expires. `parts` are the components or products that use it."""
     match reading.kind:
         case CertificateKind.ANCHOR:
             return "the clients whose certificates it issued"

@@ -1,7 +1,12 @@
-"""The certificates that hsmctl has read for a cluster, apart from those that AWS reports with it.
+"""Stores the certificates that commands have come across, so that `status` can warn before they expire.
 
-Each `CertificateReading` is stored as the details of one observation, which earlier releases ignore. The newest reading
-of a kind and host replaces the one before. The field names of both classes are a stored format.
+Reading them needs a login or a client host, which `status` usually does without. So each service that reads
+certificates stores a `CertificateReading`, and `certificate_list.py` judges them later. The certificates that AWS
+reports with the cluster are not stored.
+
+A reading is kept in the `details` of an *observation*, the history's record of what one command saw; earlier releases
+ignore it. The newest reading of a kind and host replaces the one before. The field names of both classes are a stored
+format.
 """
 
 from __future__ import annotations
@@ -14,13 +19,18 @@ from typing import Any
 
 from hsmctl.state.rules.observation import Observation, Scope
 
-_DETAIL = "certificates of "
+_DETAIL_PREFIX = "certificates of "
+"""The prefix of the key under which an observation's `details` has a reading."""
 _REFRESH_AFTER = timedelta(hours=12)
 """After this time, unchanged certificates are stored again, so that their age is right."""
 
 
 class CertificateKind(StrEnum):
-    """Where a certificate is kept."""
+    """Where a certificate is kept.
+
+    `CLUSTER` is one that AWS reports with the cluster, `ANCHOR` a trust anchor for mutual TLS, `CLIENT` a host's client
+    certificate, `STORED` an object in the HSMs, and `INTEGRATION` that of a server which uses a key in the HSMs.
+    """
 
     CLUSTER = "cluster"
     ANCHOR = "anchor"
@@ -48,6 +58,7 @@ class SeenCertificate:
     key_id: str = ""
     """The id of a stored certificate in hex, which joins it to its key."""
     is_dismissed: bool = False
+    """Whether an operator has said that its expiry does not matter."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +80,7 @@ class CertificateReading:
             "complete": self.is_complete,
             "certificates": [_certificate_fields(certificate) for certificate in self.certificates],
         }
-        details = {f"{_DETAIL}{self.kind} {self.host}": fields}
+        details = {f"{_DETAIL_PREFIX}{self.kind} {self.host}": fields}
         return Observation(at=self.at, scope=Scope(), details=details, is_private=is_private)
 
     def with_dismissed(self, digests: Collection[str]) -> CertificateReading:
@@ -81,19 +92,19 @@ class CertificateReading:
         return replace(self, certificates=certificates)
 
     def adds_to(self, earlier: CertificateReading | None) -> bool:
-        """Return whether storing this reading would change an answer."""
+        """Return whether this reading is worth storing: it differs from the earlier one, or that is 12 hours old."""
         if earlier is None or (earlier.certificates, earlier.is_complete) != (self.certificates, self.is_complete):
             return True
         return bool(self.certificates) and self.at - earlier.at > _REFRESH_AFTER
 
 
 def has_certificates(observation: Observation) -> bool:
-    """Return whether an observation stores a reading. Such a one is kept until the next, however old it gets."""
-    return any(name.startswith(_DETAIL) for name in observation.details)
+    """Return whether an observation stores a reading. It is then kept until the next reading, however old."""
+    return any(name.startswith(_DETAIL_PREFIX) for name in observation.details)
 
 
 def certificate_readings(observations: Iterable[Observation]) -> dict[tuple[CertificateKind, str], CertificateReading]:
-    """Return the newest reading of each kind and host; the observations are in the order of their positions."""
+    """Return the newest reading of each kind and host. `observations` must be sorted oldest first."""
     readings = {}
     for observation in filter(has_certificates, observations):
         for fields in observation.details.values():
@@ -105,13 +116,23 @@ def certificate_readings(observations: Iterable[Observation]) -> dict[tuple[Cert
 def merged_certificates(
     earlier: CertificateReading | None, seen: Sequence[SeenCertificate], read_parts: Collection[str]
 ) -> tuple[SeenCertificate, ...]:
-    """Return what is known after a reading that has completely seen only these components or crypto users."""
-    known = earlier.certificates if earlier else ()
-    dismissed = {certificate.sha256 for certificate in known if certificate.is_dismissed}
+    """Merge newly read certificates into an earlier reading, and keep their dismissals.
+
+    For example, a listing as the user `web` replaces the certificates of `web`, but keeps those that `billing` listed
+    earlier.
+
+    Args:
+        seen: The certificates that were just read.
+        read_parts: The SDK components or crypto users whose certificates were read completely.
+    """
+    earlier_certificates = earlier.certificates if earlier else ()
+    dismissed = {certificate.sha256 for certificate in earlier_certificates if certificate.is_dismissed}
     replaced = {(certificate.part, certificate.sha256) for certificate in seen}
-    kept = [old for old in known if old.part not in read_parts and (old.part, old.sha256) not in replaced]
+    unread_certificates = [
+        old for old in earlier_certificates if old.part not in read_parts and (old.part, old.sha256) not in replaced
+    ]
     renewed = [replace(certificate, is_dismissed=certificate.sha256 in dismissed) for certificate in seen]
-    return tuple(sorted((*kept, *renewed), key=lambda merged: (merged.part, merged.name, merged.sha256)))
+    return tuple(sorted((*unread_certificates, *renewed), key=lambda merged: (merged.part, merged.name, merged.sha256)))
 
 
 def _certificate_fields(certificate: SeenCertificate) -> dict[str, object]:
@@ -119,21 +140,21 @@ def _certificate_fields(certificate: SeenCertificate) -> dict[str, object]:
     return {**asdict(certificate), **times}
 
 
-def _reading(at: datetime, fields: Any) -> CertificateReading | None:  # noqa: ANN401 - stored JSON
+def _reading(read_at: datetime, fields: Any) -> CertificateReading | None:  # noqa: ANN401 - stored JSON
     """Return a stored reading; None if it is damaged, so that its kind counts as never read."""
     try:
         return CertificateReading(
             kind=CertificateKind(fields["kind"]),
             host=fields["host"],
-            at=at,
-            certificates=tuple(map(_certificate, fields["certificates"])),
+            at=read_at,
+            certificates=tuple(map(_parse_certificate, fields["certificates"])),
             is_complete=fields["complete"],
         )
     except (KeyError, TypeError, ValueError):
         return None
 
 
-def _certificate(fields: Mapping[str, Any]) -> SeenCertificate:
+def _parse_certificate(fields: Mapping[str, Any]) -> SeenCertificate:
     known_fields = {name: fields[name] for name in SeenCertificate.__slots__ if name in fields}
     for name in ("not_before", "not_after"):
         known_fields[name] = datetime.fromisoformat(fields[name])

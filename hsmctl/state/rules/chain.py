@@ -1,7 +1,13 @@
-"""The entries of the shared journal in order: what they contain, and where their hashes do not fit.
+"""Defines the entries of a team's shared journal, and checks the hashes that link them.
 
-Format 1: {"v": 1, "id", "machine", "records", "documents", "previous", "after"}. `previous` is the SHA-256 of the same
-machine's entry before it, `after` that of the entry with the number before it.
+An *entry* is one numbered object in the S3 bucket. It has journal records, and *documents*: named texts such as holds,
+of which the latest counts. `EntryLog` feeds the entries in order to a `Chain`, which accumulates the current documents,
+the summary of the records, and any damage. A chain can be stored and restored, so that old entries need not be read
+again.
+
+Format 1: {"v": 1, "id", "machine", "records", "documents", "previous", "after"}. `after` is the SHA-256 of the entry
+with the preceding number, and `previous` that of the same machine's last entry. If machine A wrote entries 7 and 9 and
+machine B wrote 8, entry 9 has the hash of 8 in `after` and that of 7 in `previous`.
 """
 
 from __future__ import annotations
@@ -22,13 +28,13 @@ from hsmctl.change.rules.summary import Summarizer
 VERSION = 1
 ENTRIES = "journal/"
 RELEASES = "released/"
-"""The folder of the documents that end holds, with a folder for each cluster."""
+"""The prefix of the documents that release holds; below it is a folder for each cluster."""
 _MOST_RELEASES = 10
-"""Only the release of a cluster's last hold counts, but those of earlier holds can arrive after it."""
+"""The releases kept for a cluster. Only that of its last hold counts, but older ones can arrive after it."""
 _MOST_MACHINES = 100
-"""The machines in a summary: every runner that begins with an empty state folder is a new one."""
+"""The machines kept in a summary. Every CI runner that starts with an empty state folder is a new machine."""
 _MOST_IDS = 50
-"""The ids of the newest entries in a summary, which another process of their machine may be about to send again."""
+"""The newest entry ids kept in a summary, so that an entry which another process resends is recognized."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +42,7 @@ class SharedEntry:
     """What one machine added to the shared journal in one step."""
 
     entry_id: str
-    """Chosen before it is sent, so that it is not added again after a lost answer."""
+    """A unique id, chosen before sending, so that a retry after a lost response does not add the entry twice."""
     machine: str
     records: tuple[Mapping[str, Any], ...] = ()
     documents: Mapping[str, str | None] = field(default_factory=dict)
@@ -45,48 +51,47 @@ class SharedEntry:
     after: str | None = None
 
     def encoded(self) -> bytes:
-        """The content of its object."""
+        """Return the content of the entry's object in the bucket."""
         content = {"records": self.records, "documents": self.documents, "previous": self.previous, "after": self.after}
         return json.dumps({"v": VERSION, "id": self.entry_id, "machine": self.machine, **content}).encode() + b"\n"
 
 
 def entry_key(number: int) -> str:
-    """The key of an entry; keys sort as their numbers do."""
+    """Return the object key of an entry; keys sort as their numbers do."""
     return f"{ENTRIES}{number:010d}.json"
 
 
 def entry_number(key: str) -> int:
-    """The number in a key; 0 if it is not the key of an entry."""
-    found = re.fullmatch(rf"{ENTRIES}([0-9]{{10}})\.json", key)
-    if found:
-        return int(found[1])
+    """Return the number in an object key, or 0 if it is not the key of an entry."""
+    key_match = re.fullmatch(rf"{ENTRIES}([0-9]{{10}})\.json", key)
+    if key_match:
+        return int(key_match[1])
     return 0
 
 
 def parse_entry(body: bytes) -> SharedEntry | None:
-    """The entry in an object; None if it is damaged.
+    """Parse the content of an object; return None if it is damaged.
 
-    Raises:
-        Conflict: a newer hsmctl wrote it.
+    Raises Conflict if a newer hsmctl wrote it.
     """
     try:
-        kept = json_document(body)
-        if kept["v"] > VERSION:
-            why = f"its format is {kept['v']}, this hsmctl reads up to {VERSION}"
+        document = json_document(body)
+        if document["v"] > VERSION:
+            why = f"its format is {document['v']}, this hsmctl reads up to {VERSION}"
             raise Conflict("the shared journal", why, "update hsmctl")
         return SharedEntry(
-            entry_id=str(kept["id"]),
-            machine=str(kept["machine"]),
-            records=tuple(map(_checked, kept["records"])),
-            documents={name: None if text is None else str(text) for name, text in dict(kept["documents"]).items()},
-            previous=kept["previous"],
-            after=kept["after"],
+            entry_id=str(document["id"]),
+            machine=str(document["machine"]),
+            records=tuple(map(_validate_record, document["records"])),
+            documents={name: None if text is None else str(text) for name, text in dict(document["documents"]).items()},
+            previous=document["previous"],
+            after=document["after"],
         )
     except (KeyError, TypeError, ValueError):
         return None
 
 
-def _checked(record: Mapping[str, Any]) -> Mapping[str, Any]:
+def _validate_record(record: Mapping[str, Any]) -> Mapping[str, Any]:
     if not (isinstance(record["kind"], str) and datetime.fromisoformat(record["at"]).tzinfo):
         raise ValueError("a record needs a kind and a time")
     return record
@@ -98,7 +103,7 @@ ACCEPTED = "entries-accepted"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineChain:
-    """The entries of one machine."""
+    """Statistics of the entries that one machine has written."""
 
     machine: str
     records: int = 0
@@ -109,7 +114,7 @@ class MachineChain:
 
 
 class Chain:
-    """What the entries that were read so far amount to."""
+    """The result of reading the entries in order: the current documents, the summary and the damage."""
 
     def __init__(self) -> None:
         self.last = 0
@@ -133,18 +138,23 @@ class Chain:
         """
         for number, body in sorted(bodies.items()):
             entry = parse_entry(body)
-            self.problems = dict(self._damage(number, entry)) | self.problems
+            self.problems = dict(self._find_damage(number, entry)) | self.problems
             self.last = number
             self.last_digest = digest(body)
             if entry:
                 self._add(entry)
 
     def ends_with(self, body: bytes) -> bool:
-        """Whether this is the content of the last entry, whose hash depends on all entries before it."""
+        """Return whether this is the content of the last entry, whose hash depends on all entries before it."""
         return digest(body) == self.last_digest
 
     def stored(self, awaited_ids: Collection[str] = ()) -> dict[str, Any]:
-        """The summary of an undamaged chain, as values for JSON; it also keeps those of `awaited_ids` that it has."""
+        """Return an undamaged chain as values for JSON, without the oldest machines and entry ids.
+
+        Args:
+            awaited_ids: The ids of entries that are still in this machine's queue. Those that the chain has are kept
+                however old, so that they are not sent twice.
+        """
         newest_machines = sorted(self.machines.values(), key=lambda machine: str(machine.last_at))[-_MOST_MACHINES:]
         kept_names = {machine.machine for machine in newest_machines}
         return {
@@ -159,7 +169,7 @@ class Chain:
 
     @classmethod
     def restore(cls, stored: Mapping[str, Any]) -> Chain:
-        """The chain that continues a stored summary."""
+        """Rebuild a chain from the result of `stored`, so that later entries can be added."""
         chain = cls()
         chain.last = int(stored["last"])
         chain.last_digest = stored["last_digest"]
@@ -170,7 +180,8 @@ class Chain:
         chain.has_all_machines = stored["has_all_machines"]
         return chain
 
-    def _damage(self, number: int, entry: SharedEntry | None) -> Iterator[tuple[int, str]]:
+    def _find_damage(self, number: int, entry: SharedEntry | None) -> Iterator[tuple[int, str]]:
+        """Yield the number and a message for each defect that the next entry reveals; None is an unreadable entry."""
         if number > self.last + 1:
             yield self.last + 1, missing_text(self.last + 1, number - 1)
         elif entry and entry.after != self.last_digest:
@@ -182,7 +193,7 @@ class Chain:
 
     def _continues_its_machine(self, entry: SharedEntry) -> bool:
         is_left_out = entry.machine not in self.machines and not self.has_all_machines
-        return is_left_out or entry.previous == self._of(entry.machine).sha256
+        return is_left_out or entry.previous == self._machine_chain(entry.machine).sha256
 
     def _add(self, entry: SharedEntry) -> None:
         self.ids[entry.entry_id] = None
@@ -190,14 +201,16 @@ class Chain:
             self.summarizer.add(self.last, record)
         for name, text in entry.documents.items():
             self._set_document(name, text)
-        own = replace(self._of(entry.machine), sha256=self.last_digest)
+        machine_chain = replace(self._machine_chain(entry.machine), sha256=self.last_digest)
         for record in entry.records:
-            at = datetime.fromisoformat(record["at"])
+            recorded_at = datetime.fromisoformat(record["at"])
             user = str(record.get("sudo_user") or record.get("os_user", ""))
-            own = replace(own, records=own.records + 1, last_at=at, last_user=user)
+            machine_chain = replace(
+                machine_chain, records=machine_chain.records + 1, last_at=recorded_at, last_user=user
+            )
             if record["kind"] == ACCEPTED:
                 self.problems = {}
-        self.machines[entry.machine] = own
+        self.machines[entry.machine] = machine_chain
 
     def _set_document(self, name: str, text: str | None) -> None:
         self.documents.pop(name, None)
@@ -209,7 +222,7 @@ class Chain:
             for old_release in releases[:-_MOST_RELEASES]:
                 del self.documents[old_release]
 
-    def _of(self, machine: str) -> MachineChain:
+    def _machine_chain(self, machine: str) -> MachineChain:
         return self.machines.get(machine) or MachineChain(machine=machine)
 
 
@@ -223,12 +236,12 @@ def _restored_machine(stored: Mapping[str, Any]) -> MachineChain:
 
 
 def digest(body: bytes) -> str:
-    """The hash by which entries name an entry with this content."""
+    """Return the SHA-256 by which later entries refer to an entry with this content."""
     return sha256(body).hexdigest()
 
 
 def are_linked(bodies: Sequence[bytes]) -> bool:
-    """Whether each of these entries names the one before it."""
+    """Return whether each of these entries has the hash of the one before it."""
     for earlier, later in pairwise(bodies):
         entry = parse_entry(later)
         if entry is None or entry.after != digest(earlier):
@@ -237,12 +250,12 @@ def are_linked(bodies: Sequence[bytes]) -> bool:
 
 
 def stamped(entry: SharedEntry) -> list[Mapping[str, Any]]:
-    """The records of an entry, each with the name of its machine."""
+    """Return the records of an entry, each with the name of its machine added."""
     return [{**record, "machine": entry.machine} for record in entry.records]
 
 
 def missing_text(first: int, last: int) -> str:
-    """The problem that the entries with these numbers, and those between them, are missing."""
+    """Return the message that the entries from `first` to `last` are missing."""
     if first == last:
         return f"entry {first} is missing"
     return f"entries {first} to {last} are missing"

@@ -1,4 +1,10 @@
-"""The sync checks of one scope on one day: `checks/DAY/HASH.jsonl.gz`, with one check in each line."""
+"""Defines the files in which a team's bucket stores the results of sync checks.
+
+A sync check compares the keys on a cluster's HSMs; its *scope* names what it compared, usually a cluster id. The checks
+of one scope on one UTC day are in `checks/DAY/HASH.jsonl.gz`, one on each line, where HASH comes from the scope. So
+`SharedHistory` can fetch a period of one cluster without reading the rest. In a line, `troubles` are the keys that
+differed.
+"""
 
 from __future__ import annotations
 
@@ -16,66 +22,73 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 
 CHECKS = "checks/"
 _GZIP = 31
-_LARGEST = 256 << 20
-"""Bytes of a file that are unpacked."""
+"""The value of zlib's `wbits` that selects the gzip format."""
+_MAX_UNPACKED_BYTES = 256 << 20
+"""The most bytes that are decompressed from one file."""
 
 
 def day_folder(at: datetime) -> str:
-    """The folder with the checks of a day."""
+    """Return the folder with the checks of the UTC day of a time."""
     return f"{CHECKS}{at.astimezone(UTC).date().isoformat()}/"
 
 
 def scope_file(scope: str | None) -> str:
-    """The name of a scope's file in each day's folder; for None the pattern of all."""
+    """Return the name of a scope's file in each day's folder; for None, a glob pattern that matches all."""
     return f"{'*' if scope is None else sha256(scope.encode(errors='replace')).hexdigest()[:16]}.jsonl.gz"
 
 
 def packed(lines: Iterable[bytes]) -> bytes:
-    """The content of a file with these lines."""
+    """Return the compressed content of a file with these lines, sorted."""
     return zlib.compress(b"".join(line + b"\n" for line in sorted(lines)), wbits=_GZIP)
 
 
 def unpacked(body: bytes) -> list[bytes]:
-    """The lines of a file; a damaged file has one empty line, which is no check."""
+    """Return the lines of a compressed file. A damaged file gives one empty line, which fails to parse."""
     try:
-        return zlib.decompressobj(_GZIP).decompress(body, _LARGEST).splitlines() or [b""]
+        return zlib.decompressobj(_GZIP).decompress(body, _MAX_UNPACKED_BYTES).splitlines() or [b""]
     except zlib.error:
         return [b""]
 
 
 def check_line(check: PastCheck) -> bytes:
-    """A check as one line."""
-    kept = {name: getattr(check, name) for name in ("at", "scope", "verdict", "says", "exit", "keys", "replicas")}
+    """Serialize a check as one line of JSON."""
+    fields = {name: getattr(check, name) for name in ("at", "scope", "verdict", "says", "exit", "keys", "replicas")}
     troubles = [
-        (each.identity.object_class.value, each.identity.key_id, each.identity.label, each.replica, each.cell.value)
-        for each in check.troubles
+        (
+            difference.identity.object_class.value,
+            difference.identity.key_id,
+            difference.identity.label,
+            difference.replica,
+            difference.cell.value,
+        )
+        for difference in check.troubles
     ]
-    return json.dumps(encoded({**kept, "troubles": troubles})).encode()
+    return json.dumps(encoded({**fields, "troubles": troubles})).encode()
 
 
 def parse_check(line: bytes) -> PastCheck | None:
-    """The check in a line; None if it is damaged."""
+    """Parse a line; return None if it is damaged."""
     try:
-        kept = json_document(line)
+        fields = json_document(line)
         return PastCheck(
-            at=datetime.fromisoformat(kept["at"]).astimezone(UTC),
-            scope=str(kept["scope"]),
-            verdict=str(kept["verdict"]),
-            says=str(kept["says"]),
-            exit=int(kept["exit"]),
-            keys=int(kept["keys"]),
-            replicas=tuple(map(_replica, kept["replicas"])),
-            troubles=tuple(_problem(*each) for each in kept["troubles"]),
+            at=datetime.fromisoformat(fields["at"]).astimezone(UTC),
+            scope=str(fields["scope"]),
+            verdict=str(fields["verdict"]),
+            says=str(fields["says"]),
+            exit=int(fields["exit"]),
+            keys=int(fields["keys"]),
+            replicas=tuple(map(_parse_replica, fields["replicas"])),
+            troubles=tuple(_parse_difference(*columns) for columns in fields["troubles"]),
         )
     except (KeyError, OverflowError, TypeError, ValueError):
         return None
 
 
-def _replica(kept: Mapping[str, Any]) -> PastReplica:
-    keys = None if kept["keys"] is None else int(kept["keys"])
-    return PastReplica(name=str(kept["name"]), keys=keys, wrong=int(kept["wrong"]))
+def _parse_replica(fields: Mapping[str, Any]) -> PastReplica:
+    keys = None if fields["keys"] is None else int(fields["keys"])
+    return PastReplica(name=str(fields["name"]), keys=keys, wrong=int(fields["wrong"]))
 
 
-def _problem(object_class: str, key_id: str, label: str, replica: str, cell: str) -> PastProblem:
+def _parse_difference(object_class: str, key_id: str, label: str, replica: str, cell: str) -> PastProblem:
     identity = Identity(ObjectClass(object_class), bytes.fromhex(key_id), bytes.fromhex(label))
     return PastProblem(identity=identity, replica=str(replica), cell=Cell(cell))

@@ -1,6 +1,12 @@
-"""What releases up to ee147d6c store, as observations: rows of problems on this machine, and verdicts of checks.
+"""Converts the results that releases up to commit ee147d6c store into observations.
 
-Both stay where they are, so such a release can go on using the folder and the bucket. Each is taken in once.
+An *observation* is today's record of what one command could see of a cluster and what was wrong there
+(`observation.py`). Those releases instead store rows of problems on this machine, and the verdicts of sync checks.
+`recall` converts both, so that a problem which was found before an upgrade, or by a colleague with an old release,
+still shows in `status`.
+
+The old data stays where it is, so such a release can go on using the folder and the bucket. Each item is converted
+once: the `Memory` notes the times of the checks and of the last row that it has.
 """
 
 from __future__ import annotations
@@ -29,14 +35,19 @@ from hsmctl.state.rules.past_check import Cell, PastCheck
 from hsmctl.token.rules.key import Identity
 
 _SAME_CHECK = timedelta(seconds=5)
-"""How long after a check its rows were stored."""
+"""Rows that were stored within this time after a check are taken to come from that check."""
 _COPYING = "being copied"
-_PARTIAL = ("missing", "lost", "half deleted", _COPYING)
+_PARTIAL_CAUSES = ("missing", "lost", "half deleted", _COPYING)
+"""The causes which mean that a key is on some HSMs only."""
 UNFINISHED_VERDICTS = ("incomplete", "unknown")
 
 
 class ProblemRow(NamedTuple):
-    """A row of the tables `problems` and `detailed_problems`; one that says nothing is a note."""
+    """A row of the old tables `problems` and `detailed_problems`.
+
+    `subject` is a topic and a name, such as `keys of app`. `says` describes the problem; a row in which it is empty
+    only carries `details`.
+    """
 
     subject: str
     at: datetime
@@ -45,24 +56,28 @@ class ProblemRow(NamedTuple):
 
 
 def with_earlier_releases(memory: Memory, rows: Sequence[ProblemRow], checks: Sequence[PastCheck]) -> Memory:
-    """The memory with those of the rows and recent checks that it does not have yet."""
+    """Return the memory, extended by the rows and recent checks that it has not converted yet."""
     rows_by_time = defaultdict(list)
     for row in rows:
         if row.at > memory.rows_until:
             rows_by_time[row.at].append(row)
     new_checks = [check for check in checks if check.at not in memory.check_times]
-    observations = [*memory.observations, *(_of_check(check, rows) for check in new_checks)]
-    for at, rows_of_look in rows_by_time.items():
-        observations += _of_rows(at, rows_of_look)
+    observations = [*memory.observations, *(_convert_check(check, rows) for check in new_checks)]
+    for stored_at, simultaneous_rows in rows_by_time.items():
+        observations += _convert_rows(stored_at, simultaneous_rows)
     return Memory(
-        observations=tuple(sorted(observations, key=lambda look: look.position)),
+        observations=tuple(sorted(observations, key=lambda observation: observation.position)),
         check_times=memory.check_times | {check.at for check in new_checks},
         rows_until=max([memory.rows_until, *rows_by_time]),
     )
 
 
-def _of_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
-    """It does not say whose keys it listed, so it closes only other verdicts."""
+def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
+    """Convert an old sync check to an observation.
+
+    The check does not say which crypto user listed the keys. So it can close only what other old checks found, not a
+    problem with a particular user's keys.
+    """
     subjects = {UNEXPLAINED_VERDICT}
     subject = UNEXPLAINED_VERDICT
     is_finished = check.verdict not in UNFINISHED_VERDICTS
@@ -70,7 +85,7 @@ def _of_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
         subjects.add(UNATTRIBUTED_KEYS)
     if check.keys and (is_finished or check.troubles):
         subject = UNATTRIBUTED_KEYS
-    findings = list(_compared_keys(check))
+    findings = list(_key_findings(check))
     if not check.passed and (not findings or any(replica.keys is None for replica in check.replicas)):
         finding = sentence_finding(subject, f"sync check: {check.says}")
         findings.append(replace(finding, problem_id=f"{subject.topic} {check.verdict}"))
@@ -88,11 +103,12 @@ def _of_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
     )
 
 
-def _compared_keys(check: PastCheck) -> Iterator[Finding]:
+def _key_findings(check: PastCheck) -> Iterator[Finding]:
+    """Yield a finding for each key that differed in a check which read each HSM separately."""
     hsm_ids = [replica.name for replica in check.replicas if replica.keys is not None]
     cells_by_key: dict[Identity, dict[str, Cell]] = defaultdict(dict)
-    for trouble in check.troubles if check.replicas else ():
-        cells_by_key[trouble.identity][trouble.replica] = trouble.cell
+    for difference in check.troubles if check.replicas else ():
+        cells_by_key[difference.identity][difference.replica] = difference.cell
     for identity, cells in cells_by_key.items():
         worst = min(cells.values(), key=lambda cell: cell.rank)
         wrong_on = tuple(name for name, cell in cells.items() if cell is worst)
@@ -103,43 +119,46 @@ def _compared_keys(check: PastCheck) -> Iterator[Finding]:
             says=f"sync check: key {brief(str(identity))} differs on {some(wrong_on)}: {cause}",
             name=str(identity),
             cause=cause,
-            is_partial=cause in _PARTIAL,
+            is_partial=cause in _PARTIAL_CAUSES,
             is_new=cause == _COPYING,
             hsms=wrong_on,
             holders=tuple(name for name in hsm_ids if name not in cells),
         )
 
 
-def _of_rows(at: datetime, rows: Sequence[ProblemRow]) -> Iterator[Observation]:
-    look = Observation(at=at, position=at, scope=Scope())
+def _convert_rows(stored_at: datetime, rows: Sequence[ProblemRow]) -> Iterator[Observation]:
+    """Convert the rows that were stored at one time: one observation for each connection test, one for the rest."""
+    observation = Observation(at=stored_at, position=stored_at, scope=Scope())
     findings: list[Finding] = []
     details = {}
     for row in rows:
-        word, _, name = row.subject.partition(" ")
-        if word in ("inventory", "listing"):
-            details[word] = row.details
-        elif word == "gap":
-            findings += _findings(Subject(Topic.CHECK, row.details["source"]), row)
-        elif word == Topic.PROBE:
-            yield _of_probe(Subject(Topic.PROBE, name), row, look)
-        elif row.says and word in (Topic.KEYS, Topic.LOGIN):
-            findings += _findings(Subject(Topic(word), name.removeprefix("of ").lower()), row)
+        topic_word, _, name = row.subject.partition(" ")
+        if topic_word in ("inventory", "listing"):
+            details[topic_word] = row.details
+        elif topic_word == "gap":
+            findings += _findings_of_row(Subject(Topic.CHECK, row.details["source"]), row)
+        elif topic_word == Topic.PROBE:
+            yield _convert_probe(Subject(Topic.PROBE, name), row, observation)
+        elif row.says and topic_word in (Topic.KEYS, Topic.LOGIN):
+            findings += _findings_of_row(Subject(Topic(topic_word), name.removeprefix("of ").lower()), row)
         elif row.says:
-            findings += _findings(Subject(Topic(word), name), row)
+            findings += _findings_of_row(Subject(Topic(topic_word), name), row)
     if any(finding.key and not finding.key.reference for finding in findings):
-        look = replace(look, scope=Scope(method=Method.READING))
-    yield replace(look, findings=tuple(findings), details=details)
+        observation = replace(observation, scope=Scope(method=Method.READING))
+    yield replace(observation, findings=tuple(findings), details=details)
 
 
-def _of_probe(subject: Subject, row: ProblemRow, look: Observation) -> Observation:
+def _convert_probe(subject: Subject, row: ProblemRow, template: Observation) -> Observation:
+    """Convert the row of a connection test to an observation. `template` supplies the time."""
     client = row.details["client"]
     if row.says:
         finding = replace(sentence_finding(subject, row.says), name=client, hsms=(row.details["hsm"],))
-        look = replace(look, findings=(finding,))
-    return replace(look, scope=Scope(subjects=frozenset({subject})), details=row.details, is_private=True)
+        template = replace(template, findings=(finding,))
+    return replace(template, scope=Scope(subjects=frozenset({subject})), details=row.details, is_private=True)
 
 
-def _findings(subject: Subject, row: ProblemRow) -> Iterator[Finding]:
+def _findings_of_row(subject: Subject, row: ProblemRow) -> Iterator[Finding]:
+    """Yield the findings of a row; a row about keys gives one for each key reference."""
     details = row.details
     if not isinstance(details, dict):
         yield sentence_finding(subject, row.says, cause=details or "")
@@ -152,7 +171,7 @@ def _findings(subject: Subject, row: ProblemRow) -> Iterator[Finding]:
         says=row.says or details["headline"] or details["says"],
         name=details["name"],
         cause=details["cause"],
-        is_partial=details["cause"] in _PARTIAL or "missing on some HSM" in details["says"],
+        is_partial=details["cause"] in _PARTIAL_CAUSES or "missing on some HSM" in details["says"],
         is_new=details["cause"] == _COPYING,
         hsms=tuple(details["hsms"]),
         details=details,

@@ -1,4 +1,10 @@
-"""How far the initialization of a cluster has come, as it is stored."""
+"""Defines the stored progress of a cluster's initialization.
+
+A new cluster is initialized in stages: fetch its CSR, verify that the CSR comes from genuine HSM hardware, have the
+customer's CA sign it, and submit the certificate. The stages can be separate commands, days apart. Each stores the
+SHA-256 of what it worked on, so that the next can tell that it has the same CSR. `io/initialization_files.py` stores
+these values.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +15,17 @@ from typing import Self
 from hsmctl.base.marks import Mark
 
 ANCHOR = "anchor.pem"
-"""The stored certificate of the CA that signed the cluster's CSR."""
+"""The file name of the stored certificate of the CA that signed the cluster's CSR."""
 _WARNING_TAG = "warning: "
 _FINGERPRINT_TAG = ", SHA-256 "
 
 
 class Statement(str):
-    """One result of verifying the hardware. Its text is the stored format, so the two tags never change."""
+    """One result of verifying the hardware, as a string whose parts are also attributes.
+
+    The string is `[warning: ]SENTENCE[, SHA-256 FINGERPRINT]`. It is the stored format, so the two tags must never
+    change.
+    """
 
     __slots__ = ("mark", "says", "sha256")
     mark: Mark
@@ -24,7 +34,7 @@ class Statement(str):
     sha256: str
 
     def __new__(cls, says: str, *, sha256: str = "", is_warning: bool = False) -> Self:
-        """`sha256` is the fingerprint of the certificate that it is about."""
+        """Build a statement from a sentence; `sha256` is the fingerprint of the certificate that it is about."""
         if is_warning:
             says = _WARNING_TAG + says
         statement = super().__new__(cls, says + _FINGERPRINT_TAG + sha256 if sha256 else says)
@@ -35,14 +45,14 @@ class Statement(str):
 
     @classmethod
     def from_stored(cls, text: str) -> Self:
-        """The statement that was stored as this text."""
+        """Parse a statement from its stored text."""
         says, _, sha256 = text.partition(_FINGERPRINT_TAG)
         return cls(says.removeprefix(_WARNING_TAG), sha256=sha256, is_warning=says.startswith(_WARNING_TAG))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Initialization:
-    """The stored progress of one cluster's initialization."""
+    """The stored progress of one cluster's initialization. The fields of stages not yet reached are empty."""
 
     cluster_id: str
     csr_sha256: str = ""
@@ -62,3 +72,4 @@ class Initialization:
     signed_by: str = ""
     """Description of the CA that signed it."""
     submitted_at: datetime | None = None
+    """When the signed certificate was submitted to AWS; None if it was not."""

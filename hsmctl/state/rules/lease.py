@@ -1,4 +1,8 @@
-"""A lease: a lock in the bucket, `locks/TARGET.json`, which expires unless its holder renews it.
+"""Defines a *lease*: a lock in a team's S3 bucket that expires unless its holder renews it.
+
+The *target* is what the holder changes, usually a cluster, and the object is `locks/TARGET.json`. `SharedLocks`
+rewrites it every 15 seconds. If the holder crashes, another machine may take it after 60 seconds. Its age is measured
+by the bucket's clock, so the machines' clocks need not agree.
 
 Format 1: {"v": 1, "id", "owner", "machine", "pid", "since", "renewals", "ended"}. A lease is ended by writing it once
 more, so that hsmctl needs no permission to delete.
@@ -28,7 +32,7 @@ class Lease:
     pid: int | None
     since: datetime | None
     renewals: int = 0
-    """Makes each renewal another version of the object."""
+    """A counter that makes each renewal change the content, and with it the object's ETag."""
     ended: str = ""
     """How it ended; empty while it is held."""
 
@@ -36,38 +40,38 @@ class Lease:
         return f"{self.owner} on {self.machine}"
 
     def valid(self, age: timedelta) -> bool:
-        """Whether it still locks its target, this long after it was last written."""
+        """Return whether the lease still locks its target. `age` is the time since it was last written."""
         return not self.ended and age <= LIFE
 
     def encoded(self) -> bytes:
-        """The content of its object."""
+        """Return the content of the lease's object in the bucket."""
         holder = {"id": self.lease_id, "owner": self.owner, "machine": self.machine, "pid": self.pid}
         since = self.since and self.since.isoformat()
         return json.dumps({"v": 1, **holder, "since": since, "renewals": self.renewals, "ended": self.ended}).encode()
 
 
 def parse_lease(body: bytes) -> Lease:
-    """The lease in an object; one that cannot be read counts as held until it expires."""
+    """Parse a stored lease. A damaged one counts as held by an unknown user until it expires."""
     try:
-        kept = json_document(body)
+        document = json_document(body)
         return Lease(
-            lease_id=str(kept["id"]),
-            owner=str(kept["owner"]),
-            machine=str(kept["machine"]),
-            pid=None if kept["pid"] is None else int(kept["pid"]),
-            since=None if kept["since"] is None else datetime.fromisoformat(kept["since"]).astimezone(),
-            renewals=int(kept["renewals"]),
-            ended=str(kept["ended"]),
+            lease_id=str(document["id"]),
+            owner=str(document["owner"]),
+            machine=str(document["machine"]),
+            pid=None if document["pid"] is None else int(document["pid"]),
+            since=None if document["since"] is None else datetime.fromisoformat(document["since"]).astimezone(),
+            renewals=int(document["renewals"]),
+            ended=str(document["ended"]),
         )
     except (KeyError, OverflowError, TypeError, ValueError):
         return Lease(lease_id="", owner="an unknown user", machine="an unknown machine", pid=None, since=None)
 
 
 def lease_key(target: str) -> str:
-    """The key of the lease on a target; `=` escapes characters that are not safe in keys."""
+    """Return the object key of the lease on a target; `=` escapes characters that are not safe in keys."""
     return f"{LOCKS}{quote(target, safe='').replace('%', '=')}.json"
 
 
 def lease_target(key: str) -> str:
-    """The target in the key of a lease."""
+    """Return the target that the object key of a lease names."""
     return unquote(key.removeprefix(LOCKS).removesuffix(".json").replace("=", "%"))

@@ -1,6 +1,10 @@
-"""The observations of one cluster as compressed JSON, in the history and in a team's bucket.
+"""Serializes a cluster's `Memory` as compressed JSON, for the local history and for a team's bucket.
 
-The names here are a stored format. They stay when a field is renamed, and a field that is added needs a default.
+A memory is the stored *observations* of one cluster: what each command could see, and what it found wrong.
+`observation.py` explains their fields.
+
+The JSON names here are a stored format, which different releases share. They stay when a field is renamed in the code,
+and a field that is added needs a default.
 """
 
 from __future__ import annotations
@@ -30,12 +34,16 @@ FORMAT = 1
 
 
 def memory_key(cluster_id: str) -> str:
-    """Below `checks/`, where a viewer may write, and with a suffix that earlier releases do not read."""
+    """Return the object key of a cluster's memory in the bucket.
+
+    It is below `checks/`, where even the read-only viewer role may write. Its suffix differs from that of the files of
+    checks, so earlier releases do not read it.
+    """
     return f"{CHECKS}observations/{cluster_id}.json.gz"
 
 
 def pack_memory(memory: Memory) -> bytes:
-    """The content of the file."""
+    """Return a memory as compressed JSON."""
     document = {
         "format": FORMAT,
         "observations": [_observation_fields(observation) for observation in memory.observations],
@@ -46,11 +54,11 @@ def pack_memory(memory: Memory) -> bytes:
 
 
 def unpack_memory(body: bytes) -> Memory:
-    """The memory in a file.
+    """Parse the result of `pack_memory`.
 
-    Raises:
-        ValueError: the file is damaged.
-        Conflict: a newer hsmctl wrote it.
+    Raises ValueError if the content is damaged.
+
+    Raises Conflict if a newer hsmctl wrote it.
     """
     try:
         document = json_document(unpacked(body)[0])
@@ -58,9 +66,9 @@ def unpack_memory(body: bytes) -> Memory:
             why = f"their format is {document['format']}; this hsmctl reads up to {FORMAT}"
             raise Conflict("the stored observations", why, "update hsmctl")
         return Memory(
-            observations=tuple(map(_observation, document["observations"])),
-            check_times=frozenset(map(_time, document["check_times"])),
-            rows_until=_time(document["rows_until"]),
+            observations=tuple(map(_parse_observation, document["observations"])),
+            check_times=frozenset(map(_parse_time, document["check_times"])),
+            rows_until=_parse_time(document["rows_until"]),
         )
     except (KeyError, OverflowError, TypeError, ValueError) as error:
         raise ValueError("the stored observations are damaged") from error
@@ -86,14 +94,14 @@ def _observation_fields(observation: Observation) -> dict[str, object]:
     }
 
 
-def _observation(fields: Mapping[str, Any]) -> Observation:
+def _parse_observation(fields: Mapping[str, Any]) -> Observation:
     subjects = frozenset(Subject(Topic(topic), name) for topic, name in fields["subjects"])
     return Observation(
-        at=_time(fields["at"]),
-        position=_time(fields["position"]),
-        follows=_time(fields["follows"]),
+        at=_parse_time(fields["at"]),
+        position=_parse_time(fields["position"]),
+        follows=_parse_time(fields["follows"]),
         scope=Scope(method=Method(fields["method"]), subjects=subjects, hsms=tuple(fields["hsms"])),
-        findings=tuple(map(_finding, fields["findings"])),
+        findings=tuple(map(_parse_finding, fields["findings"])),
         sightings={problem_id: Sighting(word) for problem_id, word in dict(fields["sightings"]).items()},
         verdict=fields["verdict"],
         says=fields["says"],
@@ -122,7 +130,7 @@ def _finding_fields(finding: Finding) -> dict[str, object]:
     }
 
 
-def _finding(fields: Mapping[str, Any]) -> Finding:
+def _parse_finding(fields: Mapping[str, Any]) -> Finding:
     topic, name = fields["subject"]
     key = None
     if fields["key"]:
@@ -143,5 +151,5 @@ def _finding(fields: Mapping[str, Any]) -> Finding:
     )
 
 
-def _time(text: str) -> datetime:
+def _parse_time(text: str) -> datetime:
     return datetime.fromisoformat(text).astimezone(UTC)

@@ -1,11 +1,13 @@
-"""What hsmctl remembers of a cluster between commands.
+"""Defines what hsmctl remembers of a cluster between commands.
 
 Whenever a command reads something of a cluster (a sync check, `user list`, a connection test), its service stores one
-`Observation`. The code calls such a reading a *look*. An observation has three parts:
+`Observation`. An observation has three parts:
 
-- `scope`: what the look saw completely. Each `Subject` is one part of the cluster, such as the keys of one crypto user.
-- `findings`: what was wrong. The same problem has the same `problem_id` in every look.
-- `sightings`: what became of keys and users that earlier looks had reported.
+- `scope`: what the command saw completely. Each `Subject` is one part of the cluster, such as one user's keys.
+
+- `findings`: what was wrong. The same problem has the same `problem_id` in every observation.
+
+- `sightings`: what became of keys and users that earlier observations had reported.
 
 For example, a check on Monday finds that the key `orders` of the user `billing` is missing on one HSM. A check on
 Tuesday cannot log in as `billing`: those keys are not in its scope, so the problem stays open. A check on Wednesday
@@ -25,12 +27,12 @@ from typing import NamedTuple
 from hsmctl.state.rules.past_check import PASSING_VERDICTS
 
 RECENT = timedelta(hours=24)
-"""For how long a look describes the present."""
+"""How long an observation is taken to describe the present."""
 NEVER = datetime.min.replace(tzinfo=UTC)
 
 
 class Topic(StrEnum):
-    """The parts of a cluster that can be looked at separately."""
+    """The parts of a cluster that can be checked separately."""
 
     KEYS = "keys"
     USERS = "users"
@@ -43,11 +45,11 @@ class Topic(StrEnum):
     PROBE = "probe"
     TOKENS = "tokens"
     CHECK = "check"
-    """Whether a sync check can read one level of evidence."""
+    """Whether a sync check can read one of its sources of evidence, such as CloudWatch's key counts."""
 
 
 class Subject(NamedTuple):
-    """A topic for one crypto user, client host or level of evidence."""
+    """One part of a cluster: a topic, and the crypto user, client host or source of evidence that it is about."""
 
     topic: Topic
     name: str = ""
@@ -56,24 +58,25 @@ class Subject(NamedTuple):
 COUNTED_KEYS = Subject(Topic.CHECK, "counts")
 """Marks a sync check that had no keys to list, because those of every crypto user may be compared by count."""
 UNATTRIBUTED_KEYS = Subject(Topic.KEYS)
-"""The keys of a check by an earlier release, which did not store who listed them. Any whole listing covers it."""
+"""The keys without regard to their user. Any complete listing of keys covers this subject. Findings of earlier releases
+have it, because those did not store which user listed a key."""
 UNEXPLAINED_VERDICT = Subject(Topic.CHECK)
-"""The result of such a check that listed no keys."""
+"""The subject of a sync check by an earlier release that listed no keys, so that only its verdict is known."""
 
 
 class Method(StrEnum):
-    """How a look was made."""
+    """How an observation was made."""
 
     REPORT = "report"
-    """By what AWS and a client host report. Which HSM lacks something is a guess."""
+    """From what AWS and a client host report about the whole cluster. Which HSM lacks something is a guess."""
     READING = "reading"
     """Each HSM was read by itself."""
     OPERATOR = "operator"
-    """No look: an operator deleted something or dismissed a problem."""
+    """Nothing was read: an operator deleted something or dismissed a problem."""
 
 
 class Sighting(StrEnum):
-    """What a look saw of something that an earlier one had reported."""
+    """What an observation saw of a key or user that an earlier one had reported as a problem."""
 
     IN_ORDER = "in order"
     ABSENT = "absent"
@@ -89,18 +92,18 @@ class Sighting(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scope:
-    """What a look could see."""
+    """What an observation could see. It says nothing about other subjects."""
 
     method: Method = Method.REPORT
     subjects: frozenset[Subject] = frozenset()
-    """What it saw completely."""
+    """The parts of the cluster that were seen completely."""
     hsms: tuple[str, ...] = ()
-    """The HSMs of its time."""
+    """The ids of the cluster's HSMs at that time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeenKey:
-    """What tells a key from others. A field is empty if the look does not show it, or the HSMs disagree."""
+    """The attributes that identify a key. A field is empty if it was not read, or if the HSMs disagree on it."""
 
     label: str
     reference: str = ""
@@ -118,8 +121,9 @@ class Finding:
 
     subject: Subject
     problem_id: str
-    """The same in every look that finds this problem."""
+    """The same in every observation that finds this problem."""
     says: str
+    """What is wrong, as a sentence for the operator."""
     name: str = ""
     """The key, user, policy or host; empty if only a sentence is known."""
     cause: str = ""
@@ -131,13 +135,16 @@ class Finding:
     hsms: tuple[str, ...] = ()
     """The HSMs on which it is wrong; a guess unless they were read."""
     holders: tuple[str, ...] = ()
-    """The HSMs on which the key was read with its usual value, or that counts of every owner show to have it."""
+    """The HSMs that have a good copy: it was read there with its usual value, or every owner's counts show it."""
     details: object = None
     """Its evidence and next steps, as JSON values."""
 
     @property
     def owner(self) -> str:
-        """Return the user with whom it is deleted: the user that it is about, or that owns the key or password."""
+        """The user whose deletion also removes this problem; empty if there is none.
+
+        That is the user whom the finding is about, or who owns the key or password.
+        """
         if self.subject.topic is Topic.USERS:
             return self.name.lower()
         if self.key and self.key.owner:
@@ -151,7 +158,7 @@ class Finding:
 
 
 class KeyCount(NamedTuple):
-    """The token keys that a look listed, over all its users."""
+    """The number of token keys that a check listed, over all its crypto users."""
 
     total: int
     asymmetric: int
@@ -159,28 +166,31 @@ class KeyCount(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:
-    """What one look at a cluster could see, and what was wrong in that."""
+    """What one command could see of a cluster, and what was wrong there."""
 
     at: datetime
     scope: Scope
     findings: tuple[Finding, ...] = ()
     sightings: Mapping[str, Sighting] = field(default_factory=dict)
-    """By problem id."""
+    """What became of keys and users that were reported earlier, by problem id."""
     position: datetime = NEVER
-    """Its time, moved past all that was stored before it, because the clocks of machines differ."""
+    """Its place in the order of observations: its time, moved past all that were stored before it. `at` alone would not
+    do, because the clocks of a team's machines differ."""
     follows: datetime = NEVER
-    """The newest position when the look began. It is later than those observations only."""
+    """The newest stored position when the command began to read. It can close only problems found up to then. So a slow
+    check that began at 10:00 does not close a problem that another one found at 10:01."""
     verdict: str = ""
-    """Of a sync check; empty for other looks."""
+    """The overall result of a sync check; empty for other observations."""
     says: str = ""
     key_count: KeyCount | None = None
     unlisted_users: tuple[str, ...] = ()
     """The crypto users who may have keys that a sync check did not list."""
     details: Mapping[str, object] = field(default_factory=dict)
-    """JSON values that the next look of this scope replaces, such as the listed keys."""
+    """JSON values, such as the listed keys, that the next observation with this scope replaces."""
     is_private: bool = False
     """Whether it is about this machine, and so is not sent to the team."""
     is_sent: bool = False
+    """Whether the team's bucket has it."""
 
     @property
     def passed(self) -> bool:
@@ -189,19 +199,19 @@ class Observation:
 
     @property
     def has_checked_keys(self) -> bool:
-        """Whether it listed keys, or counted those that nobody is to list."""
+        """Whether it listed keys, or only counted them because the settings allow that for every crypto user."""
         return self.key_count is not None or COUNTED_KEYS in self.scope.subjects
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Memory:
-    """The observations of one cluster that can still change an answer, by position."""
+    """The observations of one cluster that can still change an answer, sorted by position."""
 
     observations: tuple[Observation, ...] = ()
     check_times: frozenset[datetime] = frozenset()
-    """The recent checks of the history that it has taken in; any other is by an earlier release."""
+    """The times of the recent sync checks that have an observation; any other check is by an earlier release."""
     rows_until: datetime = NEVER
-    """Up to when it has taken in the problems that earlier releases stored on this machine."""
+    """The time up to which the problems that earlier releases stored on this machine have been converted."""
 
     @property
     def position(self) -> datetime:
@@ -209,27 +219,41 @@ class Memory:
         return max((observation.position for observation in self.observations), default=NEVER)
 
     def followed_by(self, observation: Observation | None) -> tuple[Observation, ...]:
-        """Return the observations, and after them one that began with this memory and is not stored yet."""
+        """Return the observations, followed by a new one that is not stored yet and may close their problems."""
         if observation is None:
             return self.observations
         newest = replace(observation, follows=self.position, position=self.position + timedelta.resolution)
         return (*self.observations, newest)
 
     def last_key_check(self, user: str = "") -> Observation | None:
-        """Return the newest sync check that listed keys on every HSM: as this user, or as all that it tried."""
-        checks = (look for look in reversed(self.observations) if look.verdict)
+        """Return the newest sync check that listed keys on every HSM, or None.
+
+        Args:
+            user: The crypto user whose keys it must have listed; if empty, every user that the check tried.
+        """
+        checks = (observation for observation in reversed(self.observations) if observation.verdict)
         return next((check for check in checks if keys_of(user) in check.scope.subjects), None)
 
     def last_sufficient_check(self, user: str = "") -> Observation | None:
-        """The newest check that a schedule accepts. Without a user, it may be one that had no keys to list."""
+        """Return the newest sync check that counts as a run of the periodic key check, or None.
+
+        That is the result of `last_key_check`. Without a user, a check also counts that had no keys to list.
+        """
         if user:
             return self.last_key_check(user)
-        checks = (look for look in reversed(self.observations) if look.verdict)
+        checks = (observation for observation in reversed(self.observations) if observation.verdict)
         return next((check for check in checks if check.scope.subjects & {UNATTRIBUTED_KEYS, COUNTED_KEYS}), None)
 
     def last_check(self, now: datetime) -> Observation | None:
         """Return the newest sync check, if it is recent."""
-        return next((look for look in reversed(self.observations) if look.verdict and now - look.at <= RECENT), None)
+        return next(
+            (
+                observation
+                for observation in reversed(self.observations)
+                if observation.verdict and now - observation.at <= RECENT
+            ),
+            None,
+        )
 
 
 def cut_off_id(host: str) -> str:
@@ -238,11 +262,11 @@ def cut_off_id(host: str) -> str:
 
 
 def keys_of(user: str) -> Subject:
-    """Return the keys that a crypto user lists."""
+    """Return the subject for the keys that a crypto user lists."""
     return Subject(Topic.KEYS, user.lower())
 
 
 def sentence_finding(subject: Subject, says: str, cause: str = "") -> Finding:
-    """Return a finding that has no evidence or steps of its own."""
+    """Return a finding that consists of a sentence only. The sentence is part of its problem id."""
     name = subject.name if subject.topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY) else ""
     return Finding(subject=subject, problem_id=" ".join((*subject, says)), says=says, name=name, cause=cause)

@@ -1,11 +1,21 @@
-"""The open problems of a cluster, derived from its observations for `status`, metrics, the UI and the guards.
+"""Derives a cluster's unresolved problems from its stored observations, for `status`, metrics, the UI and the guards.
 
-- Only a later look that could have seen a problem closes it.
-- Closing needs evidence: it was seen in order, it was deleted, its owner or cluster is gone, or it was dismissed.
-- A reported key or user that vanishes without that is lost, and unknown until the audit logs were read.
+An *observation* has what one command saw completely (its scope), what was wrong (findings), and what became of keys and
+users that were reported earlier (sightings). The observations are replayed in order, by these rules:
+
+- Only a later observation that could have seen a problem closes it. A scope has only the subjects that were seen on
+every HSM, so what was not compared never counts as equal.
+
+- Closing needs evidence: the thing was seen in order or deleted, its owner or cluster is gone, or an operator dismissed
+the problem.
+
+- A reported key or user that vanishes without such evidence is lost; until the audit logs were read, that is unknown.
+For example, a key is on one HSM only, and that HSM is replaced. All HSMs now agree, but the key is gone.
+
 - Age makes a problem unknown, never OK.
-- A guess never overrules a reading, and a reading is about the HSMs of its time.
-- What was not compared is not equal: a scope has only the subjects that were seen on every HSM.
+
+- A guess from cluster-wide reports never overrules a *reading* of each HSM, but a reading says nothing about HSMs that
+were added later.
 """
 
 from __future__ import annotations
@@ -20,8 +30,8 @@ from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.state.rules.certificates import has_certificates
 from hsmctl.state.rules.observation import RECENT, Finding, Memory, Method, Observation, Sighting, Topic
 
-_KEPT = timedelta(days=30)
-"""How long the newest look of a scope is kept if it has no keys or certificates, and no problem needs it."""
+_RETENTION = timedelta(days=30)
+"""How long the newest observation of a scope is kept if it has no keys or certificates, and no problem needs it."""
 
 
 class Standing(StrEnum):
@@ -29,12 +39,13 @@ class Standing(StrEnum):
 
     CURRENT = "current"
     OLD = "old"
-    """Unknown: nobody has looked for a day."""
+    """Unknown: no observation has confirmed it for a day."""
     HSM_GONE = "hsm gone"
     """Unknown: an HSM that it names has left the cluster."""
     VANISHED = "vanished"
     """Unknown: the key or user is no longer listed, and may have been deleted."""
     LOST = "lost"
+    """The key or user is no longer listed, and the audit logs have no deletion."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,19 +56,25 @@ class OpenProblem:
     """
 
     finding: Finding
-    """As it was last found."""
+    """The finding as it was last reported, in the observation `found_in`."""
     found_in: Observation
     standing: Standing = Standing.CURRENT
     reading: Finding | None = None
-    """As it was last found by reading each HSM."""
+    """The finding as it was last reported by reading each HSM separately, in `read_in`; None if it never was."""
     read_in: Observation | None = None
     deleted_in: Observation | None = None
+    """The observation which says that hsmctl sent a deletion of the key or user."""
     vanished_in: Observation | None = None
+    """The first observation that no longer listed the key or user."""
     lost_in: Observation | None = None
+    """The first observation that also found no deletion in the audit logs."""
 
 
 def open_problems(observations: Sequence[Observation], cluster: Cluster, now: datetime) -> tuple[OpenProblem, ...]:
-    """The problems that these observations leave open, as they stand for the cluster's present HSMs."""
+    """Return the problems that the observations leave open, with their standing for the cluster's present HSMs.
+
+    A failed connection test is dropped once its HSM has left the cluster.
+    """
     if cluster.state is ClusterState.DELETED:
         return ()
     hsm_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.state is not HsmState.DELETED}
@@ -65,33 +82,41 @@ def open_problems(observations: Sequence[Observation], cluster: Cluster, now: da
     for problem in unclosed(observations):
         needs_its_hsm = problem.finding.subject.topic is Topic.PROBE
         if not needs_its_hsm or hsm_ids.issuperset(problem.finding.hsms):
-            problems.append(replace(problem, standing=_standing(problem, hsm_ids, now)))
+            problems.append(replace(problem, standing=_judge_standing(problem, hsm_ids, now)))
     return tuple(problems)
 
 
 def unclosed(observations: Iterable[Observation]) -> list[OpenProblem]:
-    """The problems that no observation closes, without their standing."""
+    """Replay the observations, and return the problems that none closes. Their `standing` is not computed."""
     problems: dict[str, OpenProblem] = {}
-    for look in sorted(observations, key=lambda look: look.position):
-        found_now = {
-            finding.problem_id: _found(finding, look, problems.get(finding.problem_id)) for finding in look.findings
+    for observation in sorted(observations, key=lambda observation: observation.position):
+        remaining_problems = {
+            finding.problem_id: _problem_when_found(finding, observation, problems.get(finding.problem_id))
+            for finding in observation.findings
         }
         for problem_id, problem in problems.items():
-            if problem_id not in found_now and (still_open := _after(problem, look)):
-                found_now[problem_id] = still_open
-        problems = found_now
+            if problem_id not in remaining_problems and (still_open := _problem_when_not_found(problem, observation)):
+                remaining_problems[problem_id] = still_open
+        problems = remaining_problems
     return list(problems.values())
 
 
-def _found(finding: Finding, look: Observation, earlier: OpenProblem | None) -> OpenProblem:
-    problem = OpenProblem(finding=finding, found_in=look)
+def _problem_when_found(finding: Finding, observation: Observation, earlier: OpenProblem | None) -> OpenProblem:
+    """Return the open problem after an observation has reported `finding`.
+
+    An earlier reading of each HSM is carried over if the new finding agrees with it.
+
+    Args:
+        earlier: The open problem with the same id before this observation, if any.
+    """
+    problem = OpenProblem(finding=finding, found_in=observation)
     if earlier and finding.is_new and earlier.finding.is_partial and not earlier.finding.is_new:
         return earlier  # a key that was reported as missing does not become new
-    is_partial_look = finding.subject not in look.scope.subjects
-    if earlier and is_partial_look and not finding.is_partial and finding.cause != earlier.finding.cause:
+    is_incomplete = finding.subject not in observation.scope.subjects
+    if earlier and is_incomplete and not finding.is_partial and finding.cause != earlier.finding.cause:
         return earlier  # the earlier cause may be on an HSM that it did not reach
-    if look.scope.method is Method.READING:
-        return replace(problem, reading=finding, read_in=look)
+    if observation.scope.method is Method.READING:
+        return replace(problem, reading=finding, read_in=observation)
     if earlier is None or earlier.vanished_in or earlier.finding.is_partial != finding.is_partial:
         return problem
     if finding.is_partial or finding.cause == earlier.finding.cause:
@@ -99,25 +124,25 @@ def _found(finding: Finding, look: Observation, earlier: OpenProblem | None) -> 
     return problem
 
 
-def _after(problem: OpenProblem, look: Observation) -> OpenProblem | None:
-    """The problem after a look that did not find it; None if that closes it."""
+def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> OpenProblem | None:
+    """Return the problem after an observation that did not report it, or None if that closes it."""
     finding = problem.finding
-    if look.follows < problem.found_in.position:
+    if observation.follows < problem.found_in.position:
         return problem
-    sighting = look.sightings.get(finding.problem_id)
+    sighting = observation.sightings.get(finding.problem_id)
     if sighting is None:
-        is_in_order = finding.subject in look.scope.subjects and not finding.can_be_lost
+        is_in_order = finding.subject in observation.scope.subjects and not finding.can_be_lost
         return None if is_in_order else problem
     if sighting is Sighting.DELETION_SENT:
-        return problem if problem.vanished_in else replace(problem, deleted_in=look)
+        return problem if problem.vanished_in else replace(problem, deleted_in=observation)
     if sighting not in (Sighting.ABSENT, Sighting.NO_DELETION) or finding.is_new or problem.deleted_in:
         return None
     if sighting is Sighting.NO_DELETION:
-        problem = replace(problem, lost_in=problem.lost_in or look)
-    return replace(problem, vanished_in=problem.vanished_in or look)
+        problem = replace(problem, lost_in=problem.lost_in or observation)
+    return replace(problem, vanished_in=problem.vanished_in or observation)
 
 
-def _standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> Standing:
+def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> Standing:
     if problem.lost_in:
         return Standing.LOST
     if problem.vanished_in:
@@ -131,37 +156,43 @@ def _standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> Standin
 
 
 def compact(memory: Memory) -> Memory:
-    """Only what can still change an answer: what open problems rest on, and the newest look of each scope."""
-    observations = sorted(memory.observations, key=lambda look: look.position)
+    """Drop what can no longer change an answer, so that the stored memory stays small.
+
+    What remains are the observations that open problems rest on, and the newest of each scope.
+    """
+    observations = sorted(memory.observations, key=lambda observation: observation.position)
     if not observations:
         return memory
     now = observations[-1].at
-    needed_for: dict[int, set[str]] = defaultdict(set)
-    found_at = {}
+    problem_ids_by_source: dict[int, set[str]] = defaultdict(set)
+    positions_by_problem = {}
     for problem in unclosed(observations):
-        found_at[problem.finding.problem_id] = problem.found_in.position
+        positions_by_problem[problem.finding.problem_id] = problem.found_in.position
         for source in (problem.found_in, problem.read_in, problem.deleted_in, problem.vanished_in, problem.lost_in):
-            needed_for[id(source)].add(problem.finding.problem_id)
-    newest = {_kind(look): look for look in observations}
-    kept = []
-    for look in observations:
-        problem_ids = needed_for[id(look)]
+            problem_ids_by_source[id(source)].add(problem.finding.problem_id)
+    newest = {_replacement_key(observation): observation for observation in observations}
+    kept_observations = []
+    for observation in observations:
+        problem_ids = problem_ids_by_source[id(observation)]
         findings = tuple(
             finding
-            for finding in look.findings
-            if finding.problem_id in problem_ids or found_at.get(finding.problem_id, look.position) < look.position
+            for finding in observation.findings
+            if finding.problem_id in problem_ids
+            or positions_by_problem.get(finding.problem_id, observation.position) < observation.position
         )
-        is_lasting = problem_ids or look.key_count or has_certificates(look)
-        if newest[_kind(look)] is look and (is_lasting or now - look.at <= _KEPT):
-            kept.append(replace(look, findings=findings))
+        is_lasting = problem_ids or observation.key_count or has_certificates(observation)
+        if newest[_replacement_key(observation)] is observation and (is_lasting or now - observation.at <= _RETENTION):
+            kept_observations.append(replace(observation, findings=findings))
         elif problem_ids:
-            kept.append(replace(look, findings=findings, details={}))
-    check_times = frozenset(at for at in memory.check_times if now - at <= RECENT + timedelta(hours=1))
-    return replace(memory, observations=tuple(kept), check_times=check_times)
+            kept_observations.append(replace(observation, findings=findings, details={}))
+    check_times = frozenset(
+        check_time for check_time in memory.check_times if now - check_time <= RECENT + timedelta(hours=1)
+    )
+    return replace(memory, observations=tuple(kept_observations), check_times=check_times)
 
 
-def _kind(look: Observation) -> object:
-    """Of the looks of one kind only the newest matters. What an operator did is replaced by nothing."""
+def _replacement_key(look: Observation) -> object:
+    """Return a key that is equal for observations which replace each other. An operator's action is never replaced."""
     if look.scope.method is Method.OPERATOR:
         return look.position
     return look.scope.method, look.scope.subjects, bool(look.verdict), frozenset(look.details)

@@ -1,4 +1,9 @@
-"""Earlier sync checks, as they are stored."""
+"""Defines the result of a sync check as the history stores it.
+
+A sync check compares the keys on the HSMs of a cluster, or on several PKCS#11 tokens. A *replica* is one HSM or token
+whose keys were read separately. The comparison is a table of keys by replicas, and a `Cell` is one value in it. Only
+the totals and the cells that differed are stored, which is enough to show later since when a key differs.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ from hsmctl.token.rules.key import Identity
 
 
 class Cell(Scale):
-    """One key on one replica, worst first."""
+    """The state of one key on one replica, worst first. Each has its stored word and the mark that shows it."""
 
     MISSING = "missing", Mark.BAD
     DIFFERENT = "different", Mark.DIFFERENT
@@ -52,18 +57,22 @@ class PastProblem:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PastCheck:
-    """One earlier check."""
+    """The stored result of one sync check."""
 
     at: datetime
     scope: str
     """The clusters that were compared, or the replicas if there was no cluster."""
     verdict: str
     says: str
+    """The result as a sentence for the operator."""
     exit: int
+    """The exit code of the check."""
     keys: int
+    """The number of keys that it compared."""
     replicas: tuple[PastReplica, ...]
     """Empty if the cluster was checked by what AWS and a client host report."""
     troubles: tuple[PastProblem, ...] = ()
+    """Each key that differed, once for each replica on which it did."""
 
     @property
     def passed(self) -> bool:

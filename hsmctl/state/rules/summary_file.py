@@ -1,4 +1,10 @@
-"""A stored summary of a journal: gzip of a line with the format and the SHA-256 of the rest, and one line of JSON."""
+"""Packs and unpacks the stored summary of a journal, for the local cache file and for a team's bucket.
+
+A *summary* is the small part of the journal that most commands need. It can always be rebuilt from the records, so
+content that is damaged or has another format is ignored instead of being an error.
+
+The content is gzip of two lines: `summary FORMAT SHA256`, and the JSON that this hash covers.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +19,9 @@ from hsmctl.change.rules.summary import FORMAT
 T = TypeVar("T")
 
 _GZIP = 31
-_LARGEST = 256 << 20
-"""Bytes that are unpacked."""
+"""The value of zlib's `wbits` that selects the gzip format."""
+_MAX_UNPACKED_BYTES = 256 << 20
+"""The most bytes that are decompressed."""
 
 
 def pack_summary(values: Mapping[str, Any]) -> bytes:
@@ -26,7 +33,7 @@ def pack_summary(values: Mapping[str, Any]) -> bytes:
 def unpack_summary(content: bytes, restore: Callable[[Mapping[str, Any]], T]) -> T | None:
     """Return what `restore` makes of a file's values; None if the file is damaged or has another format."""
     try:
-        heading, _, document = zlib.decompressobj(_GZIP).decompress(content, _LARGEST).partition(b"\n")
+        heading, _, document = zlib.decompressobj(_GZIP).decompress(content, _MAX_UNPACKED_BYTES).partition(b"\n")
         if heading != _heading(document):
             return None
         return restore(json.loads(document))
