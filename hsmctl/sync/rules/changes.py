@@ -1,4 +1,9 @@
-"""The changes between two checks of the same replicas."""
+"""Finds the changes between two successive comparisons of the same replicas, for `sync watch`.
+
+A replica is an HSM or token whose keys are read separately. A `Report` has a row for each key, and in it a `Cell` with
+the key's state on each replica, such as missing or different. A change is a new verdict, a replica that became readable
+or unreadable, a key that appeared or disappeared, or a new state of a key on one replica.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,7 @@ class SyncChangeKind(StrEnum):
     REPLICA = "replica"
     KEY = "key"
     FINDING = "finding"
-    """Something that a real cluster's evidence shows, about any subject."""
+    """A finding about a real cluster, which is judged by reports and not compared. Only the command makes these."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,18 +38,19 @@ class SyncChange:
 
     kind: SyncChangeKind
     subject: str
-    """The replica or the key; empty for the verdict."""
+    """The name of the replica, key or finding that changed; empty for the verdict."""
     replica: str = ""
     """The replica on which the state of the key changed."""
     before: str | None
-    """None if there was no earlier check."""
+    """The earlier state; None if there was no earlier check."""
     after: str
     says: str = ""
+    """Details as a sentence; may be empty."""
 
 
 def changes(before: Report | None, after: Report) -> tuple[SyncChange, ...]:
-    """The changes since the check before. For a first check: the verdict and every difference."""
-    return (*_verdict(before, after), *_replicas(before, after), *_keys(before, after))
+    """Return the changes since the previous check. For a first check, return the verdict and every difference."""
+    return (*_verdict(before, after), *_replica_changes(before, after), *_key_changes(before, after))
 
 
 def _verdict(before: Report | None, after: Report) -> Iterator[SyncChange]:
@@ -55,48 +61,53 @@ def _verdict(before: Report | None, after: Report) -> Iterator[SyncChange]:
         )
 
 
-def _replicas(before: Report | None, after: Report) -> Iterator[SyncChange]:
-    """Replicas that became readable or unreadable, were added or were removed."""
-    old_states = _states(before) if before else {}
-    new_states = _states(after)
+def _replica_changes(before: Report | None, after: Report) -> Iterator[SyncChange]:
+    """Yield a change for each replica that became readable or unreadable, or was added or removed."""
+    old_states = _replica_states(before) if before else {}
+    new_states = _replica_states(after)
     # A first check reports only the replicas that cannot be read.
     assumed_state = "readable" if before is None else ABSENT
     for name in {**old_states, **new_states}:
-        old = old_states.get(name, assumed_state)
-        new = new_states.get(name, ABSENT)
-        if old != new:
-            says = _why(after, name)
-            yield SyncChange(kind=SyncChangeKind.REPLICA, subject=name, before=old, after=new, says=says)
+        old_state = old_states.get(name, assumed_state)
+        new_state = new_states.get(name, ABSENT)
+        if old_state != new_state:
+            says = _read_error(after, name)
+            yield SyncChange(kind=SyncChangeKind.REPLICA, subject=name, before=old_state, after=new_state, says=says)
 
 
-def _keys(before: Report | None, after: Report) -> Iterator[SyncChange]:
-    """Keys that were added, removed, or got another state."""
+def _key_changes(before: Report | None, after: Report) -> Iterator[SyncChange]:
+    """Yield a change for each key that was added or removed, or whose state on a replica has changed."""
     if before is not None:
-        yield from _listed(before, after)
+        yield from _added_and_removed_keys(before, after)
     old_cells = _wrong_cells(before) if before else {}
     new_cells = _wrong_cells(after)
     listed_keys = {row.identity for row in after.rows}
     for key_on_replica in {**old_cells, **new_cells}:
-        name, replica = key_on_replica
-        old = old_cells.get(key_on_replica, FINE)
-        new = new_cells.get(key_on_replica, FINE)
-        if old != new and name in listed_keys:
-            yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(name), replica=replica, before=old, after=new)
+        identity, replica = key_on_replica
+        old_state = old_cells.get(key_on_replica, FINE)
+        new_state = new_cells.get(key_on_replica, FINE)
+        if old_state != new_state and identity in listed_keys:
+            yield SyncChange(
+                kind=SyncChangeKind.KEY, subject=_title(identity), replica=replica, before=old_state, after=new_state
+            )
 
 
-def _listed(before: Report, after: Report) -> Iterator[SyncChange]:
-    """Keys that are new, or no longer listed. While a replica is unreadable, such a key may still exist there."""
+def _added_and_removed_keys(before: Report, after: Report) -> Iterator[SyncChange]:
+    """Yield the keys that are new, or no longer listed.
+
+    While a replica is unreadable, a key that is gone may still exist there, so it is only "not seen".
+    """
     old_keys = {row.identity for row in before.rows}
     new_keys = {row.identity for row in after.rows}
-    for name in sorted(new_keys - old_keys):
-        yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(name), before=ABSENT, after="listed")
+    for identity in sorted(new_keys - old_keys):
+        yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(identity), before=ABSENT, after="listed")
     unlisted_state = "not seen" if after.unreadable else ABSENT
-    for name in sorted(old_keys - new_keys):
-        yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(name), before="listed", after=unlisted_state)
+    for identity in sorted(old_keys - new_keys):
+        yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(identity), before="listed", after=unlisted_state)
 
 
 def _wrong_cells(report: Report) -> Mapping[tuple[Identity, str], str]:
-    """The state of every key that differs or is changing, by key and replica."""
+    """Return the state of every key that differs or is changing, by key and replica name."""
     names = [reading.replica.name for reading in report.readings]
     return {
         (row.identity, name): cell
@@ -109,20 +120,20 @@ def _wrong_cells(report: Report) -> Mapping[tuple[Identity, str], str]:
 _REPORTED_CELLS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING)
 
 
-def _states(report: Report) -> Mapping[str, str]:
+def _replica_states(report: Report) -> Mapping[str, str]:
     states = {}
     for reading in report.readings:
         states[reading.replica.name] = "unreadable" if isinstance(reading.outcome, Failed) else "readable"
     return states
 
 
-def _why(report: Report, name: str) -> str:
-    """Why this replica could not be read; empty if it could."""
+def _read_error(report: Report, name: str) -> str:
+    """Return why this replica could not be read; empty if it could."""
     for reading in report.unreadable:
         if reading.replica.name == name and isinstance(reading.outcome, Failed):
             return str(reading.outcome.error)
     return ""
 
 
-def _title(name: Identity) -> str:
-    return f"{name} ({name.object_class})"
+def _title(identity: Identity) -> str:
+    return f"{identity} ({identity.object_class})"

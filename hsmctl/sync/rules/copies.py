@@ -1,4 +1,10 @@
-"""On how many HSMs or tokens each key is, for `--min-copies`. A cluster's token stands for several HSMs."""
+"""Counts on how many HSMs or tokens each key is, for `sync check --min-copies`.
+
+A comparison (`Report`) has a row for each key and a column for each replica, which is an HSM or token that was read
+separately. Usually a replica is one copy. But a cluster's token stands for all its HSMs, so for it the cluster's
+`CoverageReport` is needed, which says how many HSMs lack a key. For example, a key on a SoftHSM token and in a cluster
+of three HSMs, one of which lacks it, has three copies.
+"""
 
 from __future__ import annotations
 
@@ -20,55 +26,62 @@ class ScarceKey(NamedTuple):
     copies: int
 
 
-def tokens_to_count(replicas: Sequence[Replica], least: int) -> list[Replica]:
-    """The tokens whose HSMs must be counted, because the replicas by themselves are fewer than `least`."""
-    if least <= len(set(map(_holder, replicas))):
+def tokens_to_count(replicas: Sequence[Replica], min_copies: int) -> list[Replica]:
+    """Return the tokens whose clusters must be checked, because the replicas alone are fewer than `min_copies`."""
+    if min_copies <= len(set(map(_holder_name, replicas))):
         return []
-    return [replica for replica in replicas if _hides_hsms(replica)]
+    return [replica for replica in replicas if _is_cluster_token(replica)]
 
 
-def scarce(report: Report, least: int, clusters: Sequence[CoverageReport] = ()) -> tuple[ScarceKey, ...]:
-    """The keys with fewer than `least` copies; the token of one of these clusters counts as the HSMs with the key."""
-    if not least:
+def scarce(report: Report, min_copies: int, clusters: Sequence[CoverageReport] = ()) -> tuple[ScarceKey, ...]:
+    """Return the keys with fewer than `min_copies` copies; none if that is 0.
+
+    The token of one of the `clusters` counts once for each HSM that has the key.
+    """
+    if not min_copies:
         return ()
     lacking_hsms = {cluster.evidence.cluster_id: _lacking_hsms(cluster) for cluster in clusters}
-    members = {cluster.evidence.cluster_id: cluster.evidence.members for cluster in clusters}
+    hsm_counts = {cluster.evidence.cluster_id: cluster.evidence.members for cluster in clusters}
     replicas = [reading.replica for reading in report.readings]
     scarce_keys = []
     for row in report.rows:
-        holders = [_holder(replica) for index, replica in enumerate(replicas) if _has_copy(row, index)]
-        name = (row.identity.object_class, row.identity.label)
+        holders = [_holder_name(replica) for index, replica in enumerate(replicas) if _has_copy(row, index)]
+        class_and_label = (row.identity.object_class, row.identity.label)
         copies = 0
         for holder in set(holders):
-            if holder in members:
-                copies += max(1, members[holder] - lacking_hsms[holder].get(name, 0))
+            if holder in hsm_counts:
+                copies += max(1, hsm_counts[holder] - lacking_hsms[holder].get(class_and_label, 0))
             else:
                 copies += 1
-        if copies < least:
+        if copies < min_copies:
             scarce_keys.append(ScarceKey(row.identity, copies))
     return tuple(scarce_keys)
 
 
 def _has_copy(row: ComparedKey, index: int) -> bool:
-    """Whether a replica holds the key with its usual value. Only rows with a difference have holdings."""
+    """Return whether the replica at `index` has the key with the majority's value.
+
+    A row without a difference keeps no `holdings`, and every readable replica has its key.
+    """
     if row.cells[index] in (Cell.DIFFERENT, Cell.UNREADABLE):
         return False
     return not row.holdings or bool(row.holdings[index])
 
 
-def _hides_hsms(replica: Replica) -> bool:
+def _is_cluster_token(replica: Replica) -> bool:
+    """Return whether the replica is a token that stands for a whole cluster."""
     return not replica.is_single_hsm and bool(replica.cluster_id or LIBRARY_FILE in replica.address)
 
 
-def _holder(replica: Replica) -> str:
-    """Two tokens of one cluster show the same copies."""
-    if _hides_hsms(replica) and replica.cluster_id:
+def _holder_name(replica: Replica) -> str:
+    """Return the name under which a replica's copies count. Two tokens of one cluster show the same copies."""
+    if _is_cluster_token(replica) and replica.cluster_id:
         return replica.cluster_id
     return replica.name
 
 
 def _lacking_hsms(cluster: CoverageReport) -> Mapping[tuple[str, bytes], int]:
-    """By class and label, how many HSMs at least lack each key that is not on all of them."""
+    """Return, by class and label, how many HSMs at least lack each key that is not on all of them."""
     named_hsms = {reference: len(finding.hsms) for finding in cluster.findings for reference in finding.references}
     return {
         (key.object_class, key.label.encode(errors="surrogateescape")): named_hsms.get(key.reference) or 1

@@ -1,4 +1,9 @@
-"""Earlier checks and their summary: how often all was OK, how long problems lasted, which keys flap."""
+"""Turns sync checks into history entries, and summarizes those entries for `sync report`.
+
+Each check is stored as a `PastCheck`. Its scope names the clusters or tokens that were checked, and its `troubles` are
+the keys that differed or were still changing on a replica (an HSM or token that was read separately). The summary says
+how often checks passed, how long problems lasted, and which keys flap, that is, went out of sync more than once.
+"""
 
 from __future__ import annotations
 
@@ -28,17 +33,18 @@ class Summary:
 
     checks: int
     well: int
+    """The number of checks that passed."""
     open_since: datetime | None
     """When the current problem began; None if there is none."""
     healed: tuple[timedelta, ...]
-    """How long each problem lasted, from the first check with it to the next check without it; shortest first."""
+    """How long each ended problem lasted, from its first check to the next that passed; shortest first."""
     flapping: tuple[tuple[str, int], ...]
     """Keys that became wrong more than once, with the number of times, most first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spark:
-    """One replica in the latest checks, oldest first."""
+    """The sparkline of one replica over the latest checks, oldest first."""
 
     replica: str
     marks: str
@@ -48,13 +54,16 @@ class Spark:
 
 
 def scope(report: Report) -> str:
-    """The clusters that a check compared, or the replicas if there was no cluster."""
+    """Return the name under which a comparison is stored: its cluster ids, and the names of other tokens."""
     replicas = [reading.replica for reading in report.readings]
     return " ".join(sorted({replica.cluster_id or replica.name for replica in replicas}))
 
 
 def past_evidence(report: CoverageReport, at: datetime) -> PastCheck:
-    """The history entry of a cluster's evidence; it names the worst finding, and the keys that are being copied."""
+    """Return the history entry for the check of a real cluster, which has no replicas.
+
+    Its sentence names the worst finding, and its `troubles` are only the keys that are being copied.
+    """
     new_keys = (finding.name for finding in report.findings if finding.cause == COPYING)
     identities = (Identity(ObjectClass.OTHER, b"", name.encode(errors="replace")) for name in new_keys)
     return PastCheck(
@@ -70,9 +79,9 @@ def past_evidence(report: CoverageReport, at: datetime) -> PastCheck:
 
 
 def past_comparison(report: Report, at: datetime) -> PastCheck:
-    """The history entry of a comparison."""
-    troubles = tuple(_troubles(report))
-    wrong = Counter(trouble.replica for trouble in troubles)
+    """Return the history entry for a comparison of replicas."""
+    problems = tuple(_key_problems(report))
+    wrong_counts = Counter(problem.replica for problem in problems)
     return PastCheck(
         at=at,
         scope=scope(report),
@@ -84,11 +93,11 @@ def past_comparison(report: Report, at: datetime) -> PastCheck:
             PastReplica(
                 name=reading.replica.name,
                 keys=_key_count(reading),
-                wrong=wrong[reading.replica.name],
+                wrong=wrong_counts[reading.replica.name],
             )
             for reading in report.readings
         ),
-        troubles=troubles,
+        troubles=problems,
     )
 
 
@@ -107,18 +116,18 @@ def summary(checks: Sequence[PastCheck]) -> Summary:
         well=sum(check.passed for check in checks),
         open_since=began,
         healed=tuple(sorted(durations)),
-        flapping=tuple(_flapping(checks)),
+        flapping=tuple(_flapping_keys(checks)),
     )
 
 
 def sparks(checks: Sequence[PastCheck]) -> Iterator[Spark]:
-    """The sparkline of each replica in the latest checks."""
-    newest = checks[-NEWEST:]
-    names = dict.fromkeys(replica.name for check in newest for replica in check.replicas)
-    most = max((replica.wrong for check in newest for replica in check.replicas), default=0)
+    """Yield the sparkline of each replica in the latest checks. All share one scale."""
+    latest_checks = checks[-NEWEST:]
+    names = dict.fromkeys(replica.name for check in latest_checks for replica in check.replicas)
+    max_wrong = max((replica.wrong for check in latest_checks for replica in check.replicas), default=0)
     for name in names:
-        entries = [_entry(check, name) for check in newest]
-        marks = "".join(_mark(entry, most) for entry in entries)
+        entries = [_entry(check, name) for check in latest_checks]
+        marks = "".join(_mark(entry, max_wrong) for entry in entries)
         yield Spark(replica=name, marks=marks, wrong=tuple(_wrong_keys(entry) for entry in entries))
 
 
@@ -138,18 +147,19 @@ def _wrong_keys(replica: PastReplica | None) -> int | None:
     return replica.wrong
 
 
-def _mark(replica: PastReplica | None, most: int) -> str:
-    """One character of a sparkline. The lowest bar is only for a replica without a wrong key."""
+def _mark(replica: PastReplica | None, max_wrong: int) -> str:
+    """Return one character of a sparkline. The lowest bar is only for a replica without a wrong key."""
     if replica is None:
         return " "
     if replica.keys is None:
         return _UNREADABLE
     if not replica.wrong:
         return _SPARKS[0]
-    return _SPARKS[max(1, round(replica.wrong / most * (len(_SPARKS) - 1)))]
+    return _SPARKS[max(1, round(replica.wrong / max_wrong * (len(_SPARKS) - 1)))]
 
 
-def _troubles(report: Report) -> Iterator[PastProblem]:
+def _key_problems(report: Report) -> Iterator[PastProblem]:
+    """Yield an entry for each key and replica on which the key differs or is still changing."""
     names = [reading.replica.name for reading in report.readings]
     for row in (*report.differences, *report.unsettled):
         for name, cell in zip(names, row.cells, strict=True):
@@ -157,12 +167,12 @@ def _troubles(report: Report) -> Iterator[PastProblem]:
                 yield PastProblem(identity=row.identity, replica=name, cell=cell)
 
 
-def _flapping(checks: Sequence[PastCheck]) -> Iterator[tuple[str, int]]:
-    """The keys that became wrong at least twice."""
+def _flapping_keys(checks: Sequence[PastCheck]) -> Iterator[tuple[str, int]]:
+    """Yield the keys that went from in sync to wrong at least twice, with the number of times."""
     times_wrong: Counter[Identity] = Counter()
     wrong_before: frozenset[Identity] = frozenset()
     for check in checks:
-        wrong_now = frozenset(trouble.identity for trouble in check.troubles)
+        wrong_now = frozenset(problem.identity for problem in check.troubles)
         times_wrong.update(wrong_now - wrong_before)
         wrong_before = wrong_now
-    yield from ((str(name), times) for name, times in times_wrong.most_common() if times > 1)
+    yield from ((str(identity), times) for identity, times in times_wrong.most_common() if times > 1)

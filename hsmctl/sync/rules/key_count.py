@@ -1,4 +1,9 @@
-"""AWS's count of a cluster's token keys, which is some minutes older than any listing."""
+"""Holds CloudWatch's count of a cluster's token keys, and decides whether it can be compared with a listing.
+
+A crypto user lists only the keys that it sees. If the listing has as many keys as CloudWatch counts, no other user has
+any, and the listing is complete. But the count is some minutes older than the listing, so that conclusion is unsafe
+while keys are being created or deleted.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +17,17 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 
 @dataclass(frozen=True, slots=True)
 class KeyCount:
-    """The count on the fullest HSM; `keys` is None if it is unknown."""
+    """The number of token keys on the HSM that has the most; `keys` is None if it is unknown."""
 
     keys: int | None = None
     is_changing: bool = False
-    """Whether it keeps changing, or the audit logs show a newer key that was not listed."""
+    """Whether the count keeps changing, or the audit logs show a newer key that was not listed."""
 
     def beside(self, listed_keys: int) -> int | None:
-        """Return the count to compare a listing with. One that is changing equals the listing only by chance."""
+        """Return the count to compare with a listing of this many keys; None if it shows nothing.
+
+        A changing count equals the listing only by chance, and must not make the listing look complete.
+        """
         if self.is_changing and self.keys == listed_keys:
             return None
         return self.keys

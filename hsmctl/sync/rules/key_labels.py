@@ -1,4 +1,9 @@
-"""The labels that listings have shown for key handles. Audit logs have only handles, and handles are used again."""
+"""Works out which label a key handle had at a given time, so that audit log entries can name their keys.
+
+Audit logs identify a key only by its handle, a number that is reused after the key is deleted. So every key listing is
+merged into a history of `ListedLabel`s, and `label_at` looks a log entry up in it. For example, if handle 26 was listed
+as `old-kek` in May and as `db-kek` in July, a deletion of handle 26 in June is that of `old-kek`.
+"""
 
 from __future__ import annotations
 
@@ -10,10 +15,10 @@ from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 
-_KEPT = timedelta(days=90)
-"""For how long a key is remembered after its last listing: as long as CloudTrail's events."""
+_RETENTION = timedelta(days=90)
+"""How long a key is remembered after its last listing: as long as CloudTrail keeps events."""
 _MOST_KEYS = 50_000
-"""Three times what a cluster can hold; the keys that have been gone longest are forgotten first."""
+"""How many keys are remembered: three times what a cluster can hold. Those gone longest are forgotten first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,15 +32,18 @@ class ListedLabel:
     first_listed: datetime
     last_listed: datetime
     missed: datetime | None = None
-    """When that user's listing first lacked it."""
+    """When a complete listing by that user first lacked the key; None while it is not known to be gone."""
 
     def distance(self, moment: datetime) -> timedelta:
-        """Return how far a time lies outside the listings."""
+        """Return how far a time lies outside the period in which the key was listed; zero if it is inside."""
         return max(timedelta(), self.first_listed - moment, moment - self.last_listed)
 
 
-def with_listing(known: Iterable[ListedLabel], listing: ClusterKeyListing, now: datetime) -> list[ListedLabel]:
-    """Return what is known after one more listing."""
+def with_listing(earlier_labels: Iterable[ListedLabel], listing: ClusterKeyListing, now: datetime) -> list[ListedLabel]:
+    """Return the history of labels, updated with one more listing and without entries that are too old.
+
+    A key counts as gone only if the user who had listed it has now listed all its keys without it.
+    """
     listers = {
         (handle_of(key.reference), key.label): listing.lister.get(key.reference, key.owner)
         for key in listing.keys
@@ -43,36 +51,38 @@ def with_listing(known: Iterable[ListedLabel], listing: ClusterKeyListing, now: 
     }
     complete_users = {*listing.listed_by} - {other.user for other in listing.unlisted}
     labels = []
-    for listed in known:
-        if not listed.missed and (listed.handle, listed.label) in listers:
-            user = listers.pop((listed.handle, listed.label))
-            labels.append(ListedLabel(listed.handle, listed.label, user, listed.first_listed, now))
-        elif not listed.missed and listed.user in complete_users:
-            labels.append(replace(listed, missed=now))
+    for entry in earlier_labels:
+        if not entry.missed and (entry.handle, entry.label) in listers:
+            user = listers.pop((entry.handle, entry.label))
+            labels.append(ListedLabel(entry.handle, entry.label, user, entry.first_listed, now))
+        elif not entry.missed and entry.user in complete_users:
+            labels.append(replace(entry, missed=now))
         else:
-            labels.append(listed)
+            labels.append(entry)
     labels += (ListedLabel(handle, label, user, now, now) for (handle, label), user in listers.items())
-    labels.sort(key=lambda listed: listed.last_listed)
-    return [listed for listed in labels[-_MOST_KEYS:] if now - listed.last_listed <= _KEPT]
+    labels.sort(key=lambda entry: entry.last_listed)
+    return [entry for entry in labels[-_MOST_KEYS:] if now - entry.last_listed <= _RETENTION]
 
 
 def label_at(
-    moment: datetime, known: Iterable[ListedLabel], creations: Sequence[datetime], deletions: Sequence[datetime]
+    moment: datetime, listed_labels: Iterable[ListedLabel], creations: Sequence[datetime], deletions: Sequence[datetime]
 ) -> str:
     """Return the label of the key that had a handle at some moment; empty if no listing has shown that key.
 
+    The nearest listing is taken, unless a creation or deletion in between shows that it was of another key.
+
     Args:
-        moment: the time of a log entry about the handle.
-        known: what was listed under the handle.
-        creations: when the audit logs show that the handle was given to a key.
-        deletions: when they show that its key was deleted.
+        moment: The time of a log entry about the handle.
+        listed_labels: What was listed under the handle.
+        creations: When the audit logs show that the handle was given to a key.
+        deletions: When they show that its key was deleted.
     """
-    for listed in sorted(known, key=lambda candidate: candidate.distance(moment)):
-        is_later_key = any(moment < at <= listed.first_listed for at in creations) or any(
-            moment <= at < listed.first_listed - CLOCK_DIFFERENCE for at in deletions
+    for entry in sorted(listed_labels, key=lambda candidate: candidate.distance(moment)):
+        is_later_key = any(moment < created_at <= entry.first_listed for created_at in creations) or any(
+            moment <= deleted_at < entry.first_listed - CLOCK_DIFFERENCE for deleted_at in deletions
         )
-        is_earlier_key = any(listed.last_listed < at <= moment for at in creations)
-        was_gone = listed.missed is not None and moment > listed.missed + CLOCK_DIFFERENCE
+        is_earlier_key = any(entry.last_listed < created_at <= moment for created_at in creations)
+        was_gone = entry.missed is not None and moment > entry.missed + CLOCK_DIFFERENCE
         if not (is_later_key or is_earlier_key or was_gone):
-            return listed.label
+            return entry.label
     return ""

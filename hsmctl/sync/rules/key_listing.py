@@ -1,4 +1,10 @@
-"""The keys of a cluster, joined from what each of its crypto users lists."""
+"""Merges what each crypto user of a cluster lists into one list of keys.
+
+A crypto user sees only its own keys, shared keys and public keys. The service `KeyListings` starts with an empty
+`ClusterKeyListing` and adds each user's keys, error or reason for being skipped; every `with_…` method returns a new
+value. So the result also says whose keys are not in it. Keys are matched by their key reference, the number by which
+cloudhsm-cli identifies them.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +22,7 @@ class ClusterKeyListing:
     """Holds the keys of a cluster, as far as hsmctl may see them. User names are in lower case."""
 
     keys: tuple[ReportedKey, ...] = ()
-    """Each key once."""
+    """The keys, each once even if several users see it."""
     listed_by: tuple[str, ...] = ()
     """The crypto users that listed keys, the context's own first."""
     lister: Mapping[str, str] = field(default_factory=dict)
@@ -28,8 +34,9 @@ class ClusterKeyListing:
     missed_keys: int = 0
     """How many keys the cluster announced to these users and did not list."""
     count: KeyCount = field(default_factory=KeyCount)
+    """CloudWatch's count of token keys, which shows whether unlisted users have any."""
     accepted_users: frozenset[str] = frozenset()
-    """The users whose keys need not be listed."""
+    """The users whose keys need not be listed: `kmsuser`, and those that the settings exempt."""
 
     @property
     def scope(self) -> KeyScope:
@@ -39,11 +46,18 @@ class ClusterKeyListing:
 
     @property
     def needs_no_login(self) -> bool:
-        """Whether nobody listed keys, and those of every crypto user may be compared by count."""
+        """Whether nobody listed keys, and nobody has to, because every crypto user is in `accepted_users`."""
         return not self.listed_by and bool(self.unlisted) and all(other.accepted for other in self.unlisted)
 
     def with_keys(self, user: str, keys: Sequence[ReportedKey], missed_keys: int = 0) -> ClusterKeyListing:
-        """Return the listing with the keys of one more user. A public key may show its owner only to that owner."""
+        """Return the listing with the keys of one more user.
+
+        A key that is listed already is replaced if it lacks its owner, because a public key may show that only to the
+        owner.
+
+        Args:
+            missed_keys: How many keys the cluster announced to this user and did not list.
+        """
         by_reference = {key.reference: key for key in self.keys}
         lister = dict(self.lister)
         for key in keys:
@@ -63,15 +77,15 @@ class ClusterKeyListing:
             missed_keys=self.missed_keys + missed_keys,
         )
 
-    def with_unlisted(self, other: UnlistedUser) -> ClusterKeyListing:
+    def with_unlisted(self, unlisted_user: UnlistedUser) -> ClusterKeyListing:
         """Return the listing with one more user who has listed nothing."""
-        other = replace(other, accepted=other.user in self.accepted_users)
-        return replace(self, unlisted=(*self.unlisted, other))
+        unlisted_user = replace(unlisted_user, accepted=unlisted_user.user in self.accepted_users)
+        return replace(self, unlisted=(*self.unlisted, unlisted_user))
 
     def with_error(
         self, user: str, error: HsmctlError, reason: UnlistedReason = UnlistedReason.FAILED
     ) -> ClusterKeyListing:
-        """Return the listing with a failure. It leaves the user out, unless the keys were listed before it."""
+        """Return the listing with a user's error. The user becomes unlisted, unless its keys were listed already."""
         listing = replace(self, errors={**self.errors, user: error})
         if user in self.listed_by:
             return listing

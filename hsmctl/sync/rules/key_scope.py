@@ -1,4 +1,12 @@
-"""Which of a cluster's keys a result covers. A crypto user sees only its own keys, shared keys and public keys."""
+"""Says which of a cluster's keys a result covers, and words that for the operator.
+
+A crypto user sees only its own keys, shared keys and public keys, and hsmctl may lack some users' passwords. So checks,
+audits and guards attach a `KeyScope` to their result. It is complete if every crypto user listed its keys, or if
+CloudWatch counts no more keys than were listed.
+
+For example, `app` lists 380 keys and the password of `billing` is unknown. If CloudWatch counts 380, the scope is
+complete. If it counts 412, the result covers "380 of 412 keys".
+"""
 
 from __future__ import annotations
 
@@ -33,13 +41,14 @@ class UnlistedUser:
     user: str
     reason: UnlistedReason
     why: str
+    """The reason in words."""
     fix: str = ""
     accepted: bool = False
     """Whether a result may pass without these keys: those of kmsuser and of the setting `count_only_users`."""
 
     @property
     def has_failed(self) -> bool:
-        """Return whether hsmctl has tried to list the keys."""
+        """Whether hsmctl tried to list the keys and failed, as opposed to not trying."""
         return self.reason not in (UnlistedReason.NO_PASSWORD, UnlistedReason.KMS, UnlistedReason.NOT_ASKED)
 
 
@@ -65,13 +74,18 @@ class KeyScope:
         unlisted: Iterable[UnlistedUser] | None,
         counted_keys: int | None,
     ) -> KeyScope:
-        """Derive a listing's scope from AWS's count. A count below the listing is outdated, and shows nothing."""
+        """Build the scope of a listing. A count below the number of listed keys is outdated, and is ignored.
+
+        Args:
+            unlisted: The cluster's other crypto users; None if its users could not be read.
+            counted_keys: The number of token keys that AWS or the HSM counts; None if unknown.
+        """
         unseen_keys = None
         if counted_keys is not None and counted_keys >= listed_keys:
             unseen_keys = counted_keys - listed_keys
         if unlisted is not None:
-            unlisted = tuple(sorted(unlisted, key=lambda other: other.user))
-        is_partial = any(other.reason is UnlistedReason.PARTLY_LISTED for other in unlisted or ())
+            unlisted = tuple(sorted(unlisted, key=lambda unlisted_user: unlisted_user.user))
+        is_partial = any(unlisted_user.reason is UnlistedReason.PARTLY_LISTED for unlisted_user in unlisted or ())
         return cls(
             complete=unlisted == () or (unseen_keys == 0 and not is_partial),
             listed_keys=listed_keys,
@@ -87,7 +101,7 @@ class KeyScope:
 
     @property
     def rests_on_count(self) -> bool:
-        """Return whether only AWS's count says that the other users have no keys."""
+        """Whether the scope is complete only because AWS's count leaves no keys for the unlisted users."""
         return self.complete and self.unlisted != ()
 
     @property
@@ -97,24 +111,24 @@ class KeyScope:
 
     @property
     def missing(self) -> tuple[UnlistedUser, ...]:
-        """Return the users whose keys a result needs and does not have."""
+        """The unlisted users who may have keys, and whom the settings do not exempt."""
         if self.complete:
             return ()
         return tuple(other for other in self.unlisted or () if not other.accepted)
 
     @property
     def only_missing_user(self) -> str:
-        """Return the name by which a waiver accepts the `missing` keys; empty unless they are those of one user."""
+        """The name of the only `missing` user, by which an audit's waiver can accept it; else empty."""
         return self.missing[0].user if len(self.missing) == 1 else ""
 
     @property
     def is_enough(self) -> bool:
-        """Return whether a check or an audit may pass with this listing. The guard of a change asks for `complete`."""
+        """Whether a check or an audit may pass with this listing. The guard of a change demands `complete`."""
         return self.complete or (self.unlisted is not None and not self.missing)
 
     @property
     def has_failed(self) -> bool:
-        """Return whether hsmctl has tried in vain to list the keys of a user who is not accepted."""
+        """Whether the listing failed for a user whose keys are required."""
         return any(other.has_failed and not other.accepted for other in self.unlisted or ())
 
     @property
@@ -132,9 +146,13 @@ class KeyScope:
         return counted(self.listed_keys, "key") + owners
 
     def others(self, fate: str = "not listed") -> str:
-        """Return a sentence about the keys that are left out, which were `fate`; empty if there are none.
+        """Return a sentence about the keys that are left out; empty if there are none.
 
-        AWS does not say whether its count includes stored certificates, which no listing of keys has.
+        It also mentions certificates: AWS does not say whether its count includes stored certificates, which no listing
+        of keys has.
+
+        Args:
+            fate: What happened to those keys, to follow "were", such as "only counted".
         """
         if self.complete:
             return ""
@@ -156,7 +174,7 @@ class KeyScope:
 
     @property
     def failures(self) -> tuple[str, ...]:
-        """Return a line for each user whose keys hsmctl has tried to list."""
+        """A line for each user whose listing failed, with the reason."""
         return tuple(f"{other.user}: {other.why}" for other in self.unlisted or () if other.has_failed)
 
     @property

@@ -1,7 +1,15 @@
-"""The one place that decides which step is due, for a finding, a failed HSM and a hold.
+"""Decides what the operator should do next about a sync finding, a failed HSM or a hold.
 
-Steps are derived whenever they are shown, so none is stored as done. They buy at most one HSM for a faulty one, never
-waive a last copy, and end with AWS Support where neither helps.
+`sync check`, `status` and the screens all get their advice here. The result is a list of `NextStep`s, of which some are
+`done` and one is `due`; if several are due, the operator chooses. Steps are derived afresh from the `Situation` (the
+cluster, its hold, stored checks and the journal), so none is stored as done.
+
+A hold is a mark that makes hsmctl refuse deletions on a cluster. A purchase is an HSM that hsmctl has ordered. A faulty
+HSM is one that lacks a key, and a failed HSM is degraded or unhealthy. `SETTLED` is the 15 minutes that a key may take
+to reach every HSM.
+
+The advice has three limits. It buys at most one new HSM for each faulty one. No command in it overrides the guard
+against losing the last copy of a key. Where that leaves no way forward, it ends with AWS Support.
 """
 
 from __future__ import annotations
@@ -42,51 +50,60 @@ from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, owner_names
 Steps = tuple[NextStep, ...]
 
 _CHANGES_OF_HSMS = frozenset({"hsm add", "hsm remove", "hsm replace", "cluster scale"})
+"""The commands that an interrupted operation on the same cluster would block."""
 _LONGEST_CREATION = timedelta(hours=1)
+"""The time after which an HSM that is still being created is a case for AWS Support."""
 ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
-_KEEP_LOCKED = "Keep the user locked"
-_COPIES = "AWS copies keys in the background."
-_ONE_IS_ENOUGH = "An HSM was added for this already, and that did not repair it."
+_KEEP_LOCKED_TITLE = "Keep the user locked"
+_AWS_COPIES_KEYS = "AWS copies keys in the background."
+_REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not repair it."
 
 
 def with_next_steps(findings: Sequence[CoverageFinding], situation: Situation) -> tuple[CoverageFinding, ...]:
-    """Return the findings with their steps: done ones, the one that is due or the sides of a choice, and later ones."""
-    by_kind: dict[object, Steps] = {}
-    advised = []
+    """Return the findings, each with its steps: those that are done, those due now, and later ones.
+
+    After the first `MOST_DETAILED` findings, keys that the same HSMs lack share one list of steps, which saves time.
+    """
+    steps_by_group: dict[object, Steps] = {}
+    advised_findings = []
     for number, finding in enumerate(findings):
-        kind = finding.kind, finding.cause, finding.hsms
-        if number < MOST_DETAILED or finding.cause not in (MISSING, LOST) or kind not in by_kind:
-            by_kind[kind] = _steps(finding, situation)
-        advised.append(replace(finding, steps=by_kind[kind]))
+        group = finding.kind, finding.cause, finding.hsms
+        if number < MOST_DETAILED or finding.cause not in (MISSING, LOST) or group not in steps_by_group:
+            steps_by_group[group] = _steps(finding, situation)
+        advised_findings.append(replace(finding, steps=steps_by_group[group]))
     # Between the release of a hold and the removal that it was released for, no new hold is advised.
-    all_steps = (changing_cluster_steps(situation), *(finding.steps for finding in advised))
-    if removal := next((steps for steps in all_steps if "hsm remove" in _due_verbs(steps)), None):
-        advised = [
-            replace(finding, steps=removal) if "sync hold set" in _due_verbs(finding.steps) else finding
-            for finding in advised
+    all_steps = (changing_cluster_steps(situation), *(finding.steps for finding in advised_findings))
+    if removal_steps := next((steps for steps in all_steps if "hsm remove" in _due_verbs(steps)), None):
+        advised_findings = [
+            replace(finding, steps=removal_steps) if "sync hold set" in _due_verbs(finding.steps) else finding
+            for finding in advised_findings
         ]
     if situation.interrupted:
-        advised = [replace(finding, steps=with_resumption(finding.steps, situation)) for finding in advised]
-    return tuple(advised)
+        advised_findings = [
+            replace(finding, steps=with_resumption(finding.steps, situation)) for finding in advised_findings
+        ]
+    return tuple(advised_findings)
 
 
 def with_resumption(steps: Steps, situation: Situation) -> Steps:
-    """Put the resumption of an interrupted operation before a due change of HSMs, which it would block."""
-    blocked = next((step for step in steps if _CHANGES_OF_HSMS.intersection(_due_verbs((step,)))), None)
-    if blocked is None or not situation.interrupted:
+    """Return the steps with `operation resume` due first, if an interrupted operation blocks the due step."""
+    blocked_step = next((step for step in steps if _CHANGES_OF_HSMS.intersection(_due_verbs((step,)))), None)
+    if blocked_step is None or not situation.interrupted:
         return steps
     command = Command("operation resume", situation.interrupted[0], cluster=None)
     resume = NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", command, due=True)
-    position = steps.index(blocked)
-    waiting = [replace(step, due=False) for step in steps]
-    return (*waiting[:position], resume, *waiting[position:])
+    position = steps.index(blocked_step)
+    waiting_steps = [replace(step, due=False) for step in steps]
+    return (*waiting_steps[:position], resume, *waiting_steps[position:])
 
 
 def _due_verbs(steps: Steps) -> list[str]:
+    """Return the command names, such as `hsm remove`, of the steps that are due."""
     return [step.command.verb for step in steps if step.due and isinstance(step.command, Command)]
 
 
 def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
+    """Return the steps for one finding, by its kind and cause. The fallback is to check again in 15 minutes."""
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == finding.name), None)
     if hsm and finding.kind is EvidenceKind.HSM:
         return failed_hsm_steps(hsm, situation)
@@ -94,203 +111,277 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
         return (moving_hsm_step(hsm, situation),)
     if finding.cause == COPYING:
         made_at = finding.made_after or finding.since or situation.now
-        return _mark_due(_check_at(made_at + SETTLED, situation, _COPIES))
+        return _mark_due(_check_later_step(made_at + SETTLED, situation, _AWS_COPIES_KEYS))
     is_cut_off = finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL
     if is_cut_off and not finding.listed_by and situation.failed_hsms and len(situation.remaining(())) < 2:
         return changing_cluster_steps(situation)
     if isinstance(finding.repair, Command) and finding.repair.verb == "net probe":
         return (unconnected_step(str(finding.repair.options["--client"]), finding.repair, situation),)
-    own_steps = finding.steps
+    finding_steps = finding.steps
     is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
     if (
         finding.kind is EvidenceKind.KEY
         and is_wrong
-        and all(step.action is not StepAction.REPAIR for step in own_steps)
+        and all(step.action is not StepAction.REPAIR for step in finding_steps)
     ):
         if finding.cause in (MISSING, LOST):
-            return _MissingKey(finding, situation).steps()
+            return _MissingKeyAdvice(finding, situation).steps()
         return _differing_key_steps(finding, situation)
     if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_checked_since(finding, situation):
-        return _MissingKey(finding, situation).steps()
-    if finding.troubles == (Trouble.LOCKED,) and own_steps:
-        own_steps = (*(step for step in own_steps if step.title != _KEEP_LOCKED), *_retirement(finding.name, situation))
-    if not own_steps and finding.repair:
+        return _MissingKeyAdvice(finding, situation).steps()
+    if finding.troubles == (Trouble.LOCKED,) and finding_steps:
+        finding_steps = (
+            *(step for step in finding_steps if step.title != _KEEP_LOCKED_TITLE),
+            *_keep_locked_steps(finding.name, situation),
+        )
+    if not finding_steps and finding.repair:
         fix = Fix.of_hint(finding.repair)
-        own_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
-    return _mark_due(*own_steps or (_check_at(situation.now + SETTLED, situation),))
+        finding_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
+    return _mark_due(*finding_steps or (_check_later_step(situation.now + SETTLED, situation),))
 
 
-def _retirement(user: str, situation: Situation) -> Steps:
+def _keep_locked_steps(user: str, situation: Situation) -> Steps:
     """Return the alternative to unlocking a user, unless the context or KMS logs in as that user."""
     if situation.section is None or user.lower() in (KMS_USER, *map(str.lower, situation.checked_users)):
         return ()
     command = situation.section.command({"retired_users": user}, add=True)
-    return (NextStep(StepAction.REPAIR, _KEEP_LOCKED, "Only if the user is retired.", command),)
+    return (NextStep(StepAction.REPAIR, _KEEP_LOCKED_TITLE, "Only if the user is retired.", command),)
 
 
 def _mark_due(*steps: NextStep) -> Steps:
-    """Mark the first open step as due; if it is a repair, all repairs, since the operator knows the right value."""
-    first = next(step for step in steps if not step.done)
-    is_choice = first.action is StepAction.REPAIR
-    return tuple(replace(step, due=step is first or (is_choice and step.action is first.action)) for step in steps)
+    """Return the steps with the first open one marked as due.
 
-
-def _were_keys_checked_since(gap: CoverageFinding, situation: Situation) -> bool:
-    return any(look.has_checked_keys and look.at >= (gap.since or situation.now) for look in situation.observations)
-
-
-def _differing_key_steps(finding: CoverageFinding, situation: Situation) -> Steps:
-    """Return the steps for a key that hsmctl does not repair, because that would change the key itself."""
-    if finding.severity is EvidenceSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
-        return _mark_due(_check(situation, "Find out which attribute differs", {"--via": "login"}))
-    return _mark_due(
-        _hold(finding, situation),
-        _support(situation, "hsmctl cannot tell which HSM is right."),
-        _check(situation, "Check again", {"--deep": finding.cause == FAILED_PROOF}),
+    If that is a repair, all repairs are due, because only the operator knows which value is right.
+    """
+    first_open = next(step for step in steps if not step.done)
+    is_choice = first_open.action is StepAction.REPAIR
+    return tuple(
+        replace(step, due=step is first_open or (is_choice and step.action is first_open.action)) for step in steps
     )
 
 
-class _MissingKey:
-    """The steps for a key that an HSM lacks. One that no check lists, as another user's, shows only in the counts."""
+def _were_keys_checked_since(gap: CoverageFinding, situation: Situation) -> bool:
+    """Return whether a check has looked at the keys since a gap in the counts began.
+
+    If so, the listing has not explained the gap, and it is treated as a missing key of an unlisted user.
+    """
+    return any(
+        observation.has_checked_keys and observation.at >= (gap.since or situation.now)
+        for observation in situation.observations
+    )
+
+
+def _differing_key_steps(finding: CoverageFinding, situation: Situation) -> Steps:
+    """Return the steps for a key that differs and for which no repair is known.
+
+    If only the HSM is known but not the attribute, another check finds that out. Otherwise: hold, and ask AWS Support.
+    """
+    if finding.severity is EvidenceSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
+        return _mark_due(_check_step(situation, "Find out which attribute differs", {"--via": "login"}))
+    return _mark_due(
+        _set_hold_step(finding, situation),
+        _support_step(situation, "hsmctl cannot tell which HSM is right."),
+        _check_step(situation, "Check again", {"--deep": finding.cause == FAILED_PROOF}),
+    )
+
+
+class _MissingKeyAdvice:
+    """Derives the steps for a key that an HSM lacks.
+
+    The full sequence is: set a hold, wait 15 minutes for AWS to copy the key, then either ask AWS Support or add an
+    HSM, verify that the new HSM has the key, release the hold, remove the faulty HSM and check again.
+
+    The finding is either a listed key, or a lasting gap in the key counts. The second is how the key of a user shows
+    whose password hsmctl lacks. Only counts can then verify the new HSM.
+    """
 
     def __init__(self, finding: CoverageFinding, situation: Situation) -> None:
         self._finding = finding
         self._situation = situation
         self._is_listed = finding.kind is EvidenceKind.KEY
         self._since = finding.since or situation.now
-        self._faulty = finding.hsms
-        self._remaining = situation.remaining(self._faulty)
-        self._halves = [
+        self._faulty_ids = finding.hsms
+        self._remaining_hsms = situation.remaining(self._faulty_ids)
+        self._key_problems = [
             problem
             for problem in situation.problems
             if problem.finding.key and problem.finding.name == finding.name and problem.finding.is_partial
         ]
-        self._purchases = list(filter(self._is_for_this, situation.actions.purchases))
+        self._purchases = list(filter(self._was_bought_for_problem, situation.actions.purchases))
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
-        self._first_ids = {*finding.first_hsms} or present_ids - {purchase.hsm_id for purchase in self._purchases}
-        self._joined_ids = present_ids - self._first_ids
+        self._original_ids = {*finding.first_hsms} or present_ids - {purchase.hsm_id for purchase in self._purchases}
+        self._joined_ids = present_ids - self._original_ids
 
     def steps(self) -> Steps:
-        """Return the steps as they stand now."""
+        """Return the steps for the stage that the repair has reached.
+
+        The cases are, in order: an HSM is joining, leaving or has failed; the new HSM lacks the key too; the faulty HSM
+        is unknown; a replacement exists; one was bought and did not help; the faulty HSM may have another last copy;
+        some users' keys are unlisted; and the plain case.
+        """
         situation = self._situation
-        hold = _hold(self._finding, situation)
-        wait = self._wait()
-        if changing := changing_cluster_steps(situation):
+        hold = _set_hold_step(self._finding, situation)
+        wait = self._wait_step()
+        if cluster_steps := changing_cluster_steps(situation):
             leaving_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is HsmState.DELETE_IN_PROGRESS}
-            is_too_late = bool(leaving_ids.intersection(self._faulty))
-            return _mark_due(replace(hold, done=hold.done or is_too_late), *changing)
-        verify = _read_each_hsm(situation, "Check that the new HSM has the key")
+            is_too_late = bool(leaving_ids.intersection(self._faulty_ids))
+            return _mark_due(replace(hold, done=hold.done or is_too_late), *cluster_steps)
+        verify = _read_each_hsm_step(situation, "Check that the new HSM has the key")
         if not self._is_listed:
-            verify = _check(situation, "After 15 minutes, check that the new HSM is not behind")
-        if self._joined_ids.intersection(self._faulty):
-            if self._is_listed and not self._obstacle():
+            verify = _check_step(situation, "After 15 minutes, check that the new HSM is not behind")
+        if self._joined_ids.intersection(self._faulty_ids):
+            if self._is_listed and not self._why_reading_is_useless():
                 return _mark_due(hold, wait, verify)
             why = "The new HSM lacks the key too, and is billed until you remove it."
-            return _mark_due(hold, wait, _support(situation, why))
-        if not self._faulty:
+            return _mark_due(hold, wait, _support_step(situation, why))
+        if not self._faulty_ids:
             return self._locating_steps(hold, wait)
-        add = _add(situation, self._faulty, "AWS does not prescribe this.")
-        removal = _removal(situation, self._faulty, "it lacks a key")
+        add = _add_hsm_step(situation, self._faulty_ids, "AWS does not prescribe this.")
+        removal = _removal_steps(situation, self._faulty_ids, "it lacks a key")
         if self._has_replacement():
             joined_zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._joined_ids]
-            added = replace(add, title=addition_title(joined_zones), done=True)
-            if added.title != add.title:  # it was not done by the advised command
-                added = replace(added, command="")
-            return self._after_purchase(hold, (wait, added), verify, removal)
-        if len(self._purchases) >= max(1, len(self._first_ids - {hsm.hsm_id for hsm in self._remaining})):
-            return _mark_due(hold, wait, _support(situation, _ONE_IS_ENOUGH))
-        if situation.copies_at_risk(self._faulty):
+            done_addition = replace(add, title=addition_title(joined_zones), done=True)
+            if done_addition.title != add.title:  # the HSM was added by another command than the advised one
+                done_addition = replace(done_addition, command="")
+            return self._steps_after_purchase(hold, (wait, done_addition), verify, removal)
+        if len(self._purchases) >= max(1, len(self._original_ids - {hsm.hsm_id for hsm in self._remaining_hsms})):
+            return _mark_due(hold, wait, _support_step(situation, _REPLACEMENT_DID_NOT_HELP))
+        if situation.copies_at_risk(self._faulty_ids):
             return self._locating_steps(hold, wait)
         if situation.unlisted_owners:
-            return self._steps_beside_unlisted_owners(hold, wait, add)
+            return self._steps_with_unlisted_owners(hold, wait, add)
         return _with_choice(
-            hold, wait, _support(situation), add, verify, *(replace(step, done=False) for step in removal)
+            hold, wait, _support_step(situation), add, verify, *(replace(step, done=False) for step in removal)
         )
 
-    def _steps_beside_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
-        """Offer to have every key listed before an HSM is bought, because the removal would be refused."""
+    def _steps_with_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
+        """Return the steps while the keys of some crypto users are unknown.
+
+        The faulty HSM may have the only copy of such a key, so its removal would be refused. Listing those keys is
+        therefore offered first, and adding an HSM only with a warning.
+        """
         situation = self._situation
-        first_choice = _listing_step(situation, self._faulty)
-        cost = _cost(situation, len(self._faulty))
-        says = f"Then only {LAST_COPY_WAIVER} removes {some_hsms(self._faulty)}. {cost}"
+        first_choice = _listing_step(situation, self._faulty_ids)
+        cost = _cost_sentence(situation, len(self._faulty_ids))
+        says = f"Then only {LAST_COPY_WAIVER} removes {some_hsms(self._faulty_ids)}. {cost}"
         return _with_choice(hold, wait, first_choice, replace(add, says=says))
 
     def _locating_steps(self, hold: NextStep, wait: NextStep) -> Steps:
-        """Return the steps while the faulty HSM is unknown. They buy no HSM, since the removal would be refused."""
-        situation = self._situation
-        if obstacle := self._obstacle():
-            return _mark_due(hold, wait, _support(situation, obstacle))
-        read = _read_each_hsm(situation, "Read each HSM")
-        read = replace(read, says="The one that lacks the key can then be replaced.")
-        return _with_choice(hold, wait, _support(situation), read)
+        """Return the steps while it is not known which HSM can safely be replaced: ask AWS, or read each HSM.
 
-    def _after_purchase(self, hold: NextStep, earlier: Steps, verify: NextStep, removal: Steps) -> Steps:
+        They buy no HSM, since the removal would be refused.
+        """
+        situation = self._situation
+        if obstacle := self._why_reading_is_useless():
+            return _mark_due(hold, wait, _support_step(situation, obstacle))
+        read = _read_each_hsm_step(situation, "Read each HSM")
+        read = replace(read, says="The one that lacks the key can then be replaced.")
+        return _with_choice(hold, wait, _support_step(situation), read)
+
+    def _steps_after_purchase(self, hold: NextStep, earlier_steps: Steps, verify: NextStep, removal: Steps) -> Steps:
+        """Return the steps once a replacement has joined: verify it, and then remove the faulty HSM.
+
+        The removal becomes due only if every remaining HSM is shown to have the key, and no other last copy is at risk.
+        If the HSMs cannot be read one by one, the new HSM's counts must show it, 15 minutes after the purchase.
+
+        Args:
+            earlier_steps: The steps between the hold and the verification.
+        """
         situation = self._situation
         counted_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
-        if self._is_shown(counted_at) and not situation.copies_at_risk(self._faulty):
+        if self._is_on_remaining_hsms(counted_at) and not situation.copies_at_risk(self._faulty_ids):
             if situation.unlisted_owners:
-                return _mark_due(hold, *earlier, replace(verify, done=True), _listing_step(situation, self._faulty))
-            return _mark_due(replace(hold, done=True), *earlier, replace(verify, done=True), *removal)
-        obstacle = self._obstacle()
-        if (situation.reading_failure or not self._is_listed) and self._seen_at() < counted_at:
-            verify = _check_at(counted_at, situation, "The counts can then show whether the new HSM has the key.")
+                return _mark_due(
+                    hold, *earlier_steps, replace(verify, done=True), _listing_step(situation, self._faulty_ids)
+                )
+            return _mark_due(replace(hold, done=True), *earlier_steps, replace(verify, done=True), *removal)
+        obstacle = self._why_reading_is_useless()
+        if (situation.reading_failure or not self._is_listed) and self._last_checked_at() < counted_at:
+            verify = _check_later_step(
+                counted_at, situation, "The counts can then show whether the new HSM has the key."
+            )
         elif obstacle or not self._is_listed:
-            return _mark_due(hold, *earlier, _support(situation, obstacle or _ONE_IS_ENOUGH))
-        return _mark_due(hold, *earlier, verify, *(replace(step, done=False) for step in removal))
+            return _mark_due(hold, *earlier_steps, _support_step(situation, obstacle or _REPLACEMENT_DID_NOT_HELP))
+        return _mark_due(hold, *earlier_steps, verify, *(replace(step, done=False) for step in removal))
 
-    def _wait(self) -> NextStep:
+    def _wait_step(self) -> NextStep:
+        """Return the step that gives AWS 15 minutes to copy the key.
+
+        It is done once a check after that time still found the problem, or once an HSM was added.
+        """
         copied_at = self._since + SETTLED
-        step = _check_at(copied_at, self._situation, _COPIES)
-        if self._seen_at() >= copied_at or self._joined_ids or self._purchases:
+        step = _check_later_step(copied_at, self._situation, _AWS_COPIES_KEYS)
+        if self._last_checked_at() >= copied_at or self._joined_ids or self._purchases:
             return replace(step, action=StepAction.WAIT, title="Wait 15 minutes", done=True)
         return step
 
-    def _seen_at(self) -> datetime:
+    def _last_checked_at(self) -> datetime:
         """Return when a check last looked for the key."""
         if not self._is_listed:
-            return max(look.at for look in self._situation.observations if look.has_checked_keys)
-        return max((problem.found_in.at for problem in self._halves), default=self._situation.now)
+            return max(observation.at for observation in self._situation.observations if observation.has_checked_keys)
+        return max((problem.found_in.at for problem in self._key_problems), default=self._situation.now)
 
-    def _is_for_this(self, purchase: Purchase) -> bool:
+    def _was_bought_for_problem(self, purchase: Purchase) -> bool:
+        """Return whether an HSM was ordered because of this problem.
+
+        For a stored problem, that is any HSM ordered since. A gap in the counts is not stored, so the HSM must have
+        been ordered in the AZ of a faulty HSM, and either after the gap or hold began, or leave the cluster with an HSM
+        to spare.
+        """
         situation = self._situation
         if self._finding.first_hsms:
             return purchase.began >= self._since and purchase.hsm_id not in self._finding.first_hsms
         # Counts are read for an hour only, so their gap can be older than it seems.
-        if not {*purchase.beside} & {*self._faulty}:
+        if not {*purchase.beside} & {*self._faulty_ids}:
             return False
         began = min(self._since, situation.hold.set_at) if situation.hold else self._since
-        return purchase.began >= began or situation.has_spare(self._faulty)
+        return purchase.began >= began or situation.has_spare(self._faulty_ids)
 
     def _has_replacement(self) -> bool:
-        has_old_size = len(self._remaining) >= len(self._first_ids)
-        return bool(self._joined_ids) and (has_old_size or self._situation.has_spare(self._faulty))
+        """Return whether an HSM has joined, and the cluster is large enough without the faulty HSMs."""
+        has_old_size = len(self._remaining_hsms) >= len(self._original_ids)
+        return bool(self._joined_ids) and (has_old_size or self._situation.has_spare(self._faulty_ids))
 
-    def _is_shown(self, counted_at: datetime) -> bool:
-        """Return whether every HSM that would remain has the key."""
+    def _is_on_remaining_hsms(self, counted_at: datetime) -> bool:
+        """Return whether every HSM that would remain is shown to have the key.
+
+        For a key that is not listed, it is enough that `counted_at` has passed and each of them has key counts. A new
+        HSM that is behind is handled before this, as faulty.
+        """
         situation = self._situation
         if not self._is_listed:
-            return situation.now >= counted_at and all(situation.key_counts.get(hsm.hsm_id) for hsm in self._remaining)
-        return bool(self._halves) and all(
-            situation.is_shown_on(problem, [hsm], self._faulty) for problem in self._halves for hsm in self._remaining
+            return situation.now >= counted_at and all(
+                situation.key_counts.get(hsm.hsm_id) for hsm in self._remaining_hsms
+            )
+        return bool(self._key_problems) and all(
+            situation.is_shown_on(problem, [hsm], self._faulty_ids)
+            for problem in self._key_problems
+            for hsm in self._remaining_hsms
         )
 
-    def _obstacle(self) -> str:
-        """Return why another reading of each HSM would not help; empty if it may."""
+    def _why_reading_is_useless(self) -> str:
+        """Return why reading each HSM again would not help; empty if it may."""
         situation = self._situation
         if situation.reading_failure:
             return f"Neither the counts nor a reading of each HSM can show the key ({situation.reading_failure})."
-        if situation.was_read_since(self._since, self._halves):
+        if situation.was_read_since(self._since, self._key_problems):
             return "The HSM that lacks the key may hold the last copy of another key or user."
         return ""
 
 
-def _with_choice(hold: NextStep, wait: NextStep, support: NextStep, other_side: NextStep, *later: NextStep) -> Steps:
-    due = hold.done and wait.done
-    return *_mark_due(hold, wait, support), replace(other_side, due=due), *later
+def _with_choice(
+    hold: NextStep, wait: NextStep, first_choice: NextStep, second_choice: NextStep, *later_steps: NextStep
+) -> Steps:
+    """Return a hold, a wait, two alternatives that are both due once those are done, and the later steps."""
+    is_due = hold.done and wait.done
+    return *_mark_due(hold, wait, first_choice), replace(second_choice, due=is_due), *later_steps
 
 
 def changing_cluster_steps(situation: Situation) -> Steps:
-    """Return the open steps of an HSM that comes, goes or has failed; until they are done, no other HSM is replaced."""
+    """Return the open steps for an HSM that is being created or deleted, or has failed; else nothing.
+
+    Until these are done, no other HSM is replaced.
+    """
     for hsm in situation.cluster.hsms:
         if not hsm.state.settled:
             return (moving_hsm_step(hsm, situation),)
@@ -300,29 +391,41 @@ def changing_cluster_steps(situation: Situation) -> Steps:
 
 
 def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
-    """Return the step for a host that has the addresses of HSMs and does not connect to them."""
-    recent = [past for past in past_probes(situation.observations) if situation.now - past.at <= SETTLED]
-    reached_ids = {past.hsm_id for past in recent if past.client == host and past.verdict is NetVerdict.REACHABLE}
+    """Return the step for a client host that has the HSMs' addresses but does not connect to all of them.
+
+    The step is to test the network, unless a test of the last 15 minutes reached every HSM; then it is AWS Support.
+
+    Args:
+        probe: The `net probe` command for this host.
+    """
+    recent_probes = [
+        past_probe for past_probe in past_probes(situation.observations) if situation.now - past_probe.at <= SETTLED
+    ]
+    reached_ids = {
+        past_probe.hsm_id
+        for past_probe in recent_probes
+        if past_probe.client == host and past_probe.verdict is NetVerdict.REACHABLE
+    }
     if not reached_ids.issuperset(hsm.hsm_id for hsm in situation.cluster.active_hsms):
         return NextStep(StepAction.REPAIR, "Test the path to each HSM", "", probe, due=True)
     why = (
         f"Every path from {host} was open when last tested, so an HSM may have a wrong certificate "
         "or require one of the client."
     )
-    return replace(_support(situation, why), due=True)
+    return replace(_support_step(situation, why), due=True)
 
 
 def size_steps(situation: Situation, size: IntendedSize, section: ClusterSection) -> Steps:
     """Return the choice for a cluster with too few HSMs or AZs: to grow, or to state that its size is intended."""
     growth = growth_step(situation, size)
-    if not (size.hsms or situation.cluster.active_hsms):  # that is stated already
+    if not (size.hsms or situation.cluster.active_hsms):  # no HSMs are intended already
         return (growth,)
     command = section.command(size.lowered_settings(situation.cluster))
     return growth, NextStep(StepAction.REPLACE, "Or state that this size is intended", "", command, due=True)
 
 
 def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
-    """Return the step towards this size. It removes no HSM, however many an AZ has."""
+    """Return the step that adds an HSM or an AZ towards the intended size. It never removes an HSM."""
     cluster = situation.cluster
     options: dict[str, OptionValue] = {"--update-clients": situation.has_client_hosts}
     used_zones = cluster.active_zones
@@ -351,52 +454,64 @@ def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
 
 
 def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
-    """Return the steps for an HSM that is degraded or unhealthy.
+    """Return the steps for an HSM that is degraded or unhealthy: add another, check the keys, remove it.
 
-    `hsm replace` would be refused: it checks the keys first, and they cannot be listed without two working HSMs.
+    The removal is left out if the HSM may have the last copy of a key. `hsm replace` is not advised, because it would
+    be refused: it checks the keys first, and they cannot be listed without two working HSMs.
     """
-    leaving = (hsm.hsm_id,)
-    if moving := next((other for other in situation.cluster.hsms if not other.state.settled), None):
-        return (moving_hsm_step(moving, situation),)
+    leaving_ids = (hsm.hsm_id,)
+    if moving_hsm := next((other for other in situation.cluster.hsms if not other.state.settled), None):
+        return (moving_hsm_step(moving_hsm, situation),)
     if hsm.creation_failed:
         if situation.hold:
-            return _mark_due(_support(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there."))
+            return _mark_due(
+                _support_step(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there.")
+            )
         remove = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
         return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", remove))
-    add = _add(situation, leaving, "AWS may do that itself.")
-    remaining = situation.remaining(leaving)
-    remaining_ids = {other.hsm_id for other in remaining}
+    add = _add_hsm_step(situation, leaving_ids, "AWS may do that itself.")
+    remaining_hsms = situation.remaining(leaving_ids)
+    remaining_ids = {other.hsm_id for other in remaining_hsms}
     bought_ids = replacements(hsm, situation)
-    has_enough_hsms = len(remaining) >= 2 or len(situation.failed_hsms) == 1
+    has_enough_hsms = len(remaining_hsms) >= 2 or len(situation.failed_hsms) == 1
     is_replaced = has_enough_hsms and bool(bought_ids & remaining_ids)
-    add = replace(add, done=is_replaced or situation.has_spare(leaving))
+    add = replace(add, done=is_replaced or situation.has_spare(leaving_ids))
     if bought_ids and not add.done:
-        return _mark_due(_support(situation, _ONE_IS_ENOUGH))
-    is_checked = add.done and situation.were_checked(remaining)
-    check = replace(_check(situation, "Check the keys of the other HSMs"), done=is_checked)
-    keys_at_risk = [risk for risk in situation.copies_at_risk(leaving) if risk.finding.subject.topic is Topic.KEYS]
-    if keys_at_risk or situation.counts_most_keys(leaving):
+        return _mark_due(_support_step(situation, _REPLACEMENT_DID_NOT_HELP))
+    is_checked = add.done and situation.were_checked(remaining_hsms)
+    check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
+    keys_at_risk = [risk for risk in situation.copies_at_risk(leaving_ids) if risk.finding.subject.topic is Topic.KEYS]
+    if keys_at_risk or situation.counts_most_keys(leaving_ids):
         why = f"{hsm.hsm_id} may hold the last copy of a key, so do not remove it."
-        return _mark_due(add, check, _support(situation, why))
+        return _mark_due(add, check, _support_step(situation, why))
     if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
-        return _mark_due(add, check, _listing_step(situation, leaving))
-    release, *removal = _removal(situation, leaving, "it has failed")
+        return _mark_due(add, check, _listing_step(situation, leaving_ids))
+    release, *removal = _removal_steps(situation, leaving_ids, "it has failed")
     return _mark_due(add, check, *([release] if situation.hold else []), *removal)
 
 
 def replacements(failed: Hsm, situation: Situation) -> set[str]:
-    """Return the ids of the HSMs that were ordered for one that had failed."""
+    """Return the ids of the HSMs that were ordered to replace this failed HSM."""
     return {purchase.hsm_id for purchase in situation.actions.purchases if _replaces(purchase, failed, situation)}
 
 
 def _replaces(purchase: Purchase, failed: Hsm, situation: Situation) -> bool:
-    """Return whether an HSM was ordered beside one that had failed, or is itself a replacement that failed at once."""
+    """Return whether a purchase of the last day was made during a failure, in the AZ of this failed HSM.
+
+    The failed HSM's own purchase counts too, so that a replacement which fails at once is not replaced again.
+    """
     is_recent = situation.now - purchase.began <= RECENT
     return purchase.despite_failure and is_recent and failed.hsm_id in (purchase.hsm_id, *purchase.beside)
 
 
 def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
-    """Return the step for a hold; `key_steps` are those of each problem with keys."""
+    """Return what to do about a hold: keep it, check the keys first, or release it.
+
+    A hold that was set because keys differed is released only after a later check has passed.
+
+    Args:
+        key_steps: The steps of each open problem with keys.
+    """
     for steps in key_steps:
         if "sync hold release" in _due_verbs(steps):
             return next(step for step in steps if step.due)
@@ -407,11 +522,11 @@ def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
         check and situation.hold and check.passed and check.has_checked_keys and check.at >= situation.hold.set_at
     )
     if situation.actions.is_hold_for_keys and not has_passed:
-        return replace(_check(situation, "Check the keys before you release the hold"), due=True)
-    return replace(_release(situation, "a check has passed"), due=True)
+        return replace(_check_step(situation, "Check the keys before you release the hold"), due=True)
+    return replace(_release_step(situation, "a check has passed"), due=True)
 
 
-def _hold(finding: CoverageFinding, situation: Situation) -> NextStep:
+def _set_hold_step(finding: CoverageFinding, situation: Situation) -> NextStep:
     reason = "an HSM has fewer keys"
     if finding.kind is EvidenceKind.KEY:
         reason = f"key {printable(brief(finding.name))} differs between HSMs"
@@ -420,7 +535,8 @@ def _hold(finding: CoverageFinding, situation: Situation) -> NextStep:
     return NextStep(StepAction.HOLD, "Block deletions", says, command, done=situation.hold is not None)
 
 
-def _release(situation: Situation, reason: str) -> NextStep:
+def _release_step(situation: Situation, reason: str) -> NextStep:
+    """Return the step that releases the hold. If it was not set for keys, the operator must supply the reason."""
     hold = situation.hold
     says = ""
     if hold and not situation.actions.is_hold_for_keys:
@@ -430,47 +546,52 @@ def _release(situation: Situation, reason: str) -> NextStep:
     return NextStep(StepAction.RELEASE, "Release the hold", says, command, done=hold is None)
 
 
-def _check(situation: Situation, title: str, options: dict[str, OptionValue] | None = None) -> NextStep:
+def _check_step(situation: Situation, title: str, options: dict[str, OptionValue] | None = None) -> NextStep:
     command = Command("sync check", cluster=situation.cluster.cluster_id, options=options)
     return NextStep(StepAction.CHECK, title, "", command)
 
 
-def _check_at(moment: datetime, situation: Situation, says: str = "") -> NextStep:
-    step = replace(_check(situation, "Check again"), says=says)
+def _check_later_step(moment: datetime, situation: Situation, says: str = "") -> NextStep:
+    """Return the step to check again. Before `moment` it is a wait, with that time rounded up to the minute."""
+    step = replace(_check_step(situation, "Check again"), says=says)
     if moment <= situation.now:
         return step
     next_minute = (moment + timedelta(seconds=59)).astimezone(UTC)
     return replace(step, action=StepAction.WAIT, title=f"Check again at {next_minute:%H:%M} UTC")
 
 
-def _read_each_hsm(situation: Situation, title: str) -> NextStep:
-    return replace(_check(situation, title, {"--via": "each-hsm"}), action=StepAction.REPLACE)
+def _read_each_hsm_step(situation: Situation, title: str) -> NextStep:
+    return replace(_check_step(situation, title, {"--via": "each-hsm"}), action=StepAction.REPLACE)
 
 
-def _support(situation: Situation, why: str = "") -> NextStep:
+def _support_step(situation: Situation, why: str = "") -> NextStep:
     command = Command("sync evidence", cluster=situation.cluster.cluster_id, options={"--out": "case.json"})
     says = f"{why} {ATTACH_EVIDENCE}".strip()
     return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says, command)
 
 
 def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
-    """Return the step for HSMs that have missed a key, while the keys of some users are unknown."""
+    """Return the step that gets the unlisted users' keys listed, before HSMs that missed a key are removed.
+
+    If no stored password could help, the step is AWS Support.
+    """
     owners = owner_names(situation.unlisted_owners)
     risk = f"{some_hsms(faulty)} may hold the last copy of a key of {owners}"
     if not situation.password_command:
-        return _support(situation, f"{risk}, so only {LAST_COPY_WAIVER} removes it.")
+        return _support_step(situation, f"{risk}, so only {LAST_COPY_WAIVER} removes it.")
     return NextStep(
         StepAction.REPLACE, "Store the missing password, and check again", f"{risk}.", situation.password_command
     )
 
 
-def _cost(situation: Situation, hsm_count: int) -> str:
+def _cost_sentence(situation: Situation, hsm_count: int) -> str:
     if situation.price_per_hour is None:
         return "Both are billed until you remove the old."
     return f"It costs {hsm_count * situation.price_per_hour:.2f} USD more per hour until you remove the old."
 
 
-def _add(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep:
+def _add_hsm_step(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep:
+    """Return the step that adds an HSM in the AZ of each faulty HSM. `caveat` is a sentence to show with it."""
     zones = tuple(hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in faulty)
     names = some_hsms(tuple(faulty))
     options: dict[str, OptionValue] = {
@@ -478,7 +599,7 @@ def _add(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep
         "--allow-degraded": f"replacing {names}" if situation.failed_hsms else "",
         "--update-clients": situation.has_client_hosts,
     }
-    cost = _cost(situation, len(zones))
+    cost = _cost_sentence(situation, len(zones))
     command = Command("hsm add", cluster=situation.cluster.cluster_id, options=options)
     return NextStep(StepAction.REPLACE, addition_title(zones), f"It replaces {names}. {caveat} {cost}", command)
 
@@ -493,20 +614,25 @@ def addition_title(zones: Sequence[str]) -> str:
 
 
 def _is_sole_replacement_left(situation: Situation, faulty: Collection[str]) -> bool:
-    """Whether the only other HSM that works was ordered for one of these, after it had failed."""
+    """Return whether the only other working HSM was ordered to replace one of these, so the cluster had one HSM."""
     remaining = situation.remaining(faulty)
     failed_hsms = [hsm for hsm in situation.failed_hsms if hsm.hsm_id in faulty]
     return len(remaining) == 1 and any(remaining[0].hsm_id in replacements(hsm, situation) for hsm in failed_hsms)
 
 
-def _removal(situation: Situation, faulty: Sequence[str], reason: str) -> Steps:
+def _removal_steps(situation: Situation, faulty: Sequence[str], reason: str) -> Steps:
+    """Return three steps: release the hold, remove the faulty HSMs, and check again.
+
+    Args:
+        reason: The text for `--allow-unequal`.
+    """
     options: dict[str, OptionValue] = {"--allow-unequal": reason, "--update-clients": situation.has_client_hosts}
     if len(situation.cluster.active_hsms) == 2 and _is_sole_replacement_left(situation, faulty):
         options["--allow-outage"] = "the cluster had one HSM"
     remove = Command("hsm remove", *faulty, cluster=situation.cluster.cluster_id, options=options)
     says = "Keys that only it has, and that no check could list, are lost with it."
     return (
-        _release(situation, f"{some_hsms(faulty)} is replaced"),
+        _release_step(situation, f"{some_hsms(faulty)} is replaced"),
         NextStep(StepAction.REPLACE, f"Remove {some_hsms(faulty)}", says, remove),
-        _check(situation, "Check the repaired cluster"),
+        _check_step(situation, "Check the repaired cluster"),
     )

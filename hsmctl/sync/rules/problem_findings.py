@@ -1,4 +1,13 @@
-"""What an open problem says now, with its evidence and the steps that still apply."""
+"""Connects the findings of a sync check with the problems that earlier checks have stored.
+
+An `OpenProblem` is a stored finding that no later check has closed. Its `standing` says whether it is current, a day
+old, about an HSM that has left, or about a key or user that is no longer listed. `current_finding` words such a problem
+as it stands now, for `status`. `merge_with_earlier_checks` goes the other way, and gives a fresh finding the age and
+the HSMs that were known before.
+
+A problem's `reading` is what a check found that read each HSM separately. It is more reliable than an HSM that was
+inferred from counts.
+"""
 
 from __future__ import annotations
 
@@ -31,19 +40,25 @@ from hsmctl.sync.rules.sightings import CLOCKS_APART
 
 
 def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> CoverageFinding | None:
-    """The problem as a finding of a sync check; None if only its sentence was stored."""
+    """Return an open problem as a finding, worded for the present; None if only its sentence was stored.
+
+    A problem that was not checked for a day, or since an HSM was removed, names no HSM, and its step is to check again.
+
+    Args:
+        backups: The cluster's backups, to name those that may still have a lost key or user.
+    """
     if problem.vanished_in:
-        return _gone(problem, problem.vanished_in.at, cluster.cluster_id, backups)
+        return _vanished_finding(problem, problem.vanished_in.at, cluster.cluster_id, backups)
     finding = from_details(problem.finding.details)
     if finding is None:
         return None
     if problem.standing is Standing.CURRENT:
-        return _with_reading(finding, problem, cluster)
-    seen = minute(problem.found_in.at)
-    headline = f"{finding.sentence} (not checked since {seen})"
+        return _prefer_read_hsms(finding, problem, cluster)
+    found_at = minute(problem.found_in.at)
+    headline = f"{finding.sentence} (not checked since {found_at})"
     if problem.standing is Standing.HSM_GONE:
-        thing = f"{finding.kind.capitalize()} {brief(finding.name)}"
-        headline = f"{thing} differed between HSMs at {seen}, and was not checked since an HSM was removed"
+        kind_and_name = f"{finding.kind.capitalize()} {brief(finding.name)}"
+        headline = f"{kind_and_name} differed between HSMs at {found_at}, and was not checked since an HSM was removed"
     steps = (_check_step(cluster.cluster_id, finding.listed_by),)
     return replace(
         finding,
@@ -60,29 +75,38 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
 def with_earlier_looks(
     findings: Sequence[CoverageFinding], problems: Sequence[OpenProblem], cluster: Cluster, now: datetime
 ) -> tuple[CoverageFinding, ...]:
-    """New findings, each as old as the first look that found it, and on the HSMs that a better look has named."""
+    """Return fresh findings, each dated from the first check that found it and with the HSMs known from then.
+
+    A finding that continues no open problem gets the cluster's present HSMs as `first_hsms`.
+    """
     earlier_by_name = {}
     for problem in problems:
-        if not problem.vanished_in and (stored := from_details(problem.finding.details)):
-            for reference in stored.references or ("",):
-                earlier_by_name[stored.kind, stored.name, reference] = stored, problem
-    continued = []
+        if not problem.vanished_in and (stored_finding := from_details(problem.finding.details)):
+            for reference in stored_finding.references or ("",):
+                earlier_by_name[stored_finding.kind, stored_finding.name, reference] = stored_finding, problem
+    merged_findings = []
     for finding in findings:
-        names = [(finding.kind, finding.name, reference) for reference in (*finding.references, "")]
-        earlier = next((earlier_by_name[name] for name in names if name in earlier_by_name), None)
+        lookup_keys = [(finding.kind, finding.name, reference) for reference in (*finding.references, "")]
+        earlier_match = next(
+            (earlier_by_name[lookup_key] for lookup_key in lookup_keys if lookup_key in earlier_by_name), None
+        )
         if not is_kept(finding):
-            continued.append(finding)
-        elif earlier:
-            continued.append(_continued(finding, *earlier, cluster, now))
+            merged_findings.append(finding)
+        elif earlier_match:
+            merged_findings.append(_merge_with_earlier(finding, *earlier_match, cluster, now))
         else:
-            continued.append(replace(finding, since=finding.since or now, first_hsms=_hsm_ids(cluster)))
-    return tuple(continued)
+            merged_findings.append(replace(finding, since=finding.since or now, first_hsms=_hsm_ids(cluster)))
+    return tuple(merged_findings)
 
 
-def _continued(
+def _merge_with_earlier(
     finding: CoverageFinding, earlier: CoverageFinding, problem: OpenProblem, cluster: Cluster, now: datetime
 ) -> CoverageFinding:
-    """A command that only lists users keeps the HSM that a check has named."""
+    """Merge a fresh finding with the earlier one of the same problem.
+
+    The earlier start is kept, unless the key was created after it and so is another key. A command that only lists
+    users has no evidence about HSMs, so it keeps the HSM that a check has named.
+    """
     same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
     only_listed = len(finding.clues) <= 1
     if same_user_troubles and only_listed and problem.standing is not Standing.HSM_GONE:
@@ -94,11 +118,11 @@ def _continued(
     finding = replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
     if not finding.hsms:
         finding = _with_earlier_suspects(finding, earlier.hsms or earlier.named_before, cluster)
-    return _with_reading(finding, problem, cluster)
+    return _prefer_read_hsms(finding, problem, cluster)
 
 
 def _with_earlier_suspects(finding: CoverageFinding, named_ids: tuple[str, ...], cluster: Cluster) -> CoverageFinding:
-    """Keep naming the suspected HSMs while the counts cannot, as when a new HSM has none yet."""
+    """Mention the HSMs that an earlier check named, while the counts name none, as when a new HSM has none yet."""
     finding = replace(finding, named_before=named_ids)
     suspects = [hsm_id for hsm_id in _hsm_ids(cluster) if hsm_id in named_ids and hsm_id not in finding.holders]
     if not suspects:
@@ -112,8 +136,11 @@ def _hsm_ids(cluster: Cluster) -> tuple[str, ...]:
     return tuple(hsm.hsm_id for hsm in cluster.hsms)
 
 
-def _with_reading(finding: CoverageFinding, problem: OpenProblem, cluster: Cluster) -> CoverageFinding:
-    """The finding on the HSMs where it was read, if it guesses others and those are still there."""
+def _prefer_read_hsms(finding: CoverageFinding, problem: OpenProblem, cluster: Cluster) -> CoverageFinding:
+    """Return the finding with the HSMs that a reading of each HSM showed, instead of the inferred ones.
+
+    This applies only if the reading found the same cause, and its HSMs are still in the cluster.
+    """
     if problem.reading is None or problem.read_in is None or finding.cause == HALF_DELETED:
         return finding
     reading = from_details(problem.reading.details)
@@ -133,14 +160,28 @@ def _with_reading(finding: CoverageFinding, problem: OpenProblem, cluster: Clust
     )
 
 
-def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: Sequence[Backup]) -> CoverageFinding:
-    stored = problem.finding
-    finding = from_details(stored.details) or CoverageFinding(
-        EvidenceKind.KEY, stored.name, "", EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, listed_by=stored.subject.name
+def _vanished_finding(
+    problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: Sequence[Backup]
+) -> CoverageFinding:
+    """Return the finding for a key or user that had a problem and is now on no HSM.
+
+    It is lost if the audit logs show no deletion. While the logs may be late or unreadable, it only may be lost.
+
+    Args:
+        missed_at: When a check first did not list it.
+    """
+    stored_finding = problem.finding
+    finding = from_details(stored_finding.details) or CoverageFinding(
+        EvidenceKind.KEY,
+        stored_finding.name,
+        "",
+        EvidenceSeverity.DRIFT,
+        EvidenceLevel.LOGIN,
+        listed_by=stored_finding.subject.name,
     )
-    name = stored.name
-    if stored.key and stored.key.reference and (name.startswith("-") or not name.isprintable()):
-        name = stored.key.reference
+    name = stored_finding.name
+    if stored_finding.key and stored_finding.key.reference and (name.startswith("-") or not name.isprintable()):
+        name = stored_finding.key.reference
     dismiss = Command("sync dismiss", name, cluster=cluster_id, options={"--reason": "it is not needed"})
     advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help recovery"
     steps = [
@@ -156,7 +197,7 @@ def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: S
         steps.insert(0, _check_step(cluster_id, finding.listed_by))
     if backup_ids := _backups_between(backups, finding.made_after, missed_at):
         says += f" (backups that may have it: {some(backup_ids)})"
-    listed = f"It was listed at {minute(problem.found_in.at)}, and not at {minute(missed_at)}."
+    listing_sentence = f"It was listed at {minute(problem.found_in.at)}, and not at {minute(missed_at)}."
     return CoverageFinding(
         finding.kind,
         finding.name,
@@ -169,14 +210,14 @@ def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: S
         effect="Applications that need it fail. It can be restored only while a backup has it.",
         references=finding.references,
         facts=finding.facts,
-        clues=(Clue("It is no longer listed", listed, "cloudhsm-cli"),),
+        clues=(Clue("It is no longer listed", listing_sentence, "cloudhsm-cli"),),
         steps=tuple(steps),
         listed_by=finding.listed_by,
     )
 
 
 def _backups_between(backups: Sequence[Backup], made_after: datetime | None, missed_at: datetime) -> list[str]:
-    """The ids of the backups from the time in which it can have existed, newest first."""
+    """Return the ids of the backups from the time in which the key or user can have existed, newest first."""
     dated_ids = [
         (backup.created, backup.backup_id)
         for backup in backups

@@ -1,7 +1,12 @@
-"""A repair as one numbered list, which keeps its rows from the alarm to the end.
+"""Presents a repair as a numbered checklist, such as "step 4 of 8", for `status` and the screens.
 
-`next_steps.py` decides which step is due; here it gets its row. A row is ticked only if its own words are true, so one
-before the current row may have no tick: it was left out, or was not needed.
+`next_steps.py` decides which step is due, but its list of steps changes as the repair proceeds. This file maps the due
+step to a row of a fixed list: eight rows for a key that an HSM lacks, and three for a failed HSM. Other problems get
+one row for each step.
+
+A row is ticked only if what it says is true. So a row before the current one may have no tick: it was skipped, or was
+not needed. A hold is the mark that blocks deletions on a cluster. The `Situation` holds the cluster, its hold, its
+stored checks, and its purchases, which are the HSMs that hsmctl has ordered.
 """
 
 from __future__ import annotations
@@ -45,19 +50,21 @@ class RepairRow(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repair:
-    """The rows of a repair, and what can be done now."""
+    """The checklist of a repair, and the step that can be taken now."""
 
     subject: str = ""
-    """The key or HSM that is repaired; empty unless an HSM is replaced for that."""
+    """The name of the key or HSM that is repaired; empty for a plain list of steps, which replaces no HSM."""
     rows: tuple[RepairRow, ...]
     current: int
-    """The position of the row whose turn it is."""
+    """The index of the row whose turn it is."""
     due: NextStep
-    """It has the title of that row, unless something else must happen first or instead."""
+    """The step to take now. It has the current row's title, unless something else must happen first or instead."""
     alternatives: tuple[NextStep, ...] = ()
+    """The other steps that the operator may choose instead of `due`."""
     is_running: bool = False
+    """Whether AWS is creating or deleting an HSM for the current row."""
     faulty_ids: tuple[str, ...] = ()
-    """The HSMs that it replaces, once they are known."""
+    """The HSMs that the repair replaces, once they are known."""
     began: datetime | None = None
     """When its first step was taken, according to the journal."""
 
@@ -75,7 +82,7 @@ class Repair:
 
     @property
     def is_of_keys(self) -> bool:
-        """Return whether it has the rows for a missing key, and not those for a failed HSM."""
+        """Whether this is the checklist for a missing key, and not that for a failed HSM."""
         return bool(self.subject) and self.subject not in self.faulty_ids
 
     @property
@@ -89,7 +96,7 @@ class Repair:
         return bool(self.faulty_ids) and present_ids.isdisjoint(self.faulty_ids)
 
     def is_done_by(self, *verbs: str) -> bool:
-        """Return whether the command of the step that is due begins with one of these."""
+        """Return whether the due step's command begins with one of these names, such as `hsm wait`."""
         return _verb(self.due).startswith(verbs)
 
 
@@ -102,48 +109,54 @@ class FinishedRepair(NamedTuple):
 
 
 def finish_repair(repair: Repair, situation: Situation, began: datetime, now: datetime) -> FinishedRepair | None:
-    """Return the end of a repair whose problem is no longer listed; None unless it is shown to be solved."""
+    """Return the final state of a repair whose problem has disappeared; None unless it is shown to be solved.
+
+    A missing key needs a sync check that passed after `began`. A failed HSM must have been replaced and removed.
+    """
     is_removed = repair.is_hsm_removed(situation)
-    if not repair.is_of_keys:  # that of a failed HSM ends with its removal
+    if not repair.is_of_keys:  # the repair of a failed HSM ends with its removal
         if not (is_removed and repair.rows[0].is_done):
             return None
-        last_steps = {len(repair.rows) - 1: True}
+        final_ticks = {len(repair.rows) - 1: True}
         result = "a new HSM has taken its place"
     else:
         check = situation.last_check
         if not (check and check.passed and check.has_checked_keys and check.at >= began):
             return None
         is_released = repair.rows[_HOLD].is_done and situation.hold is None
-        last_steps = {_VERIFY: repair.rows[_ADD].is_done, _RELEASE: is_released, _REMOVE: is_removed, _CHECK: True}
+        final_ticks = {_VERIFY: repair.rows[_ADD].is_done, _RELEASE: is_released, _REMOVE: is_removed, _CHECK: True}
         result = "the sync check passed"
         if is_removed:
             result += f" after the removal of {some_hsms(repair.faulty_ids)}"
     rows = tuple(
-        RepairRow(row.title, last_steps.get(position, row.is_done)) for position, row in enumerate(repair.rows)
+        RepairRow(row.title, final_ticks.get(position, row.is_done)) for position, row in enumerate(repair.rows)
     )
     return FinishedRepair(repair.title, rows, f"Repaired {repair.subject} in {age(now, began)}: {result}.")
 
 
 def awaiting_release(repair: Repair, finished: FinishedRepair, release: NextStep) -> Repair | None:
-    """Return the list of a solved problem whose hold is left, as when AWS has copied the key; None if it set none."""
+    """Return the checklist of a solved key problem with only the release of its hold left to do.
+
+    That happens if AWS copies the key in the end. Return None if the repair set no hold.
+    """
     if not (repair.is_of_keys and repair.rows[_HOLD].is_done):
         return None
     return Repair(subject=repair.subject, rows=finished.rows, current=_RELEASE, due=release)
 
 
 def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
-    """List steps one to a row, and of a choice only the side that is offered. Return None if no step is due."""
+    """Return a plain checklist with a row for each step, but none for alternatives; None if no step is due."""
     due = due_step(steps)
     if due is None:
         return None
     alternatives = tuple(step for step in steps if step.due and step is not due)
-    own_steps = [step for step in steps if step not in alternatives]
-    rows = tuple(RepairRow(step.title or "Next step", step.done) for step in own_steps)
-    return Repair(rows=rows, current=own_steps.index(due), due=due, alternatives=alternatives)
+    row_steps = [step for step in steps if step not in alternatives]
+    rows = tuple(RepairRow(step.title or "Next step", step.done) for step in row_steps)
+    return Repair(rows=rows, current=row_steps.index(due), due=due, alternatives=alternatives)
 
 
 def repair_of_finding(finding: CoverageFinding, situation: Situation) -> Repair | None:
-    """Return the repair of a finding that has its steps."""
+    """Return the checklist for a finding whose steps have been derived; None if no step is due."""
     repair = listed_steps(finding.steps)
     if repair is None:
         return None
@@ -158,7 +171,10 @@ def repair_of_finding(finding: CoverageFinding, situation: Situation) -> Repair 
 
 
 def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> Repair | None:
-    """Return the repair of an HSM that has failed, or that is being deleted after it was replaced."""
+    """Return the checklist for an HSM that has failed, or is being deleted after it was replaced.
+
+    Its rows are: add an HSM, check the keys, and remove the HSM. Any other HSM gets a plain list of its steps.
+    """
     repair = listed_steps(steps)
     bought_ids = replacements(hsm, situation)
     is_leaving = hsm.state is HsmState.DELETE_IN_PROGRESS and bool(bought_ids)
@@ -185,17 +201,17 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
 
 
 class _MissingKeyRows:
-    """The rows for a key that an HSM lacks."""
+    """Builds the eight rows for a key that an HSM lacks, from the plain list of the finding's steps."""
 
-    def __init__(self, finding: CoverageFinding, situation: Situation, steps: Repair) -> None:
+    def __init__(self, finding: CoverageFinding, situation: Situation, plain_list: Repair) -> None:
         self._finding = finding
         self._situation = situation
-        self._steps = steps
+        self._plain_list = plain_list
         self._since = finding.since or situation.now
         hsms = situation.cluster.hsms
         bought_ids = {purchase.hsm_id for purchase in situation.actions.purchases if purchase.began >= self._since}
-        first_ids = {*finding.first_hsms} or {hsm.hsm_id for hsm in hsms} - bought_ids
-        self._joined = [hsm for hsm in hsms if hsm.hsm_id not in first_ids]
+        original_ids = {*finding.first_hsms} or {hsm.hsm_id for hsm in hsms} - bought_ids
+        self._joined_hsms = [hsm for hsm in hsms if hsm.hsm_id not in original_ids]
         self._removed_ids = next(
             (
                 problem.finding.hsms
@@ -205,71 +221,73 @@ class _MissingKeyRows:
             (),
         )
         named_ids = finding.hsms or finding.named_before
-        self._faulty_ids = tuple(hsm_id for hsm_id in named_ids if hsm_id in first_ids) or self._removed_ids
+        self._faulty_ids = tuple(hsm_id for hsm_id in named_ids if hsm_id in original_ids) or self._removed_ids
 
     def repair(self) -> Repair:
-        """Return the list; only the plain steps if the keys must be checked before anything else can be said."""
-        steps = self._steps
-        is_replaced = bool(self._joined and self._removed_ids) and not self._finding.hsms
+        """Return the checklist; only the plain list if the keys must be checked before anything else can be said."""
+        checklist = self._plain_list
+        is_replaced = bool(self._joined_hsms and self._removed_ids) and not self._finding.hsms
         if not is_replaced and self._finding.steps[0].action is not StepAction.HOLD:
-            return steps
-        current = _CHECK if is_replaced else self._current()
+            return checklist
+        current = _CHECK if is_replaced else self._current_row()
         rows = tuple(
             RepairRow(title, is_done and position != current)
             for position, (title, is_done) in enumerate(self._rows(current))
         )
-        due = steps.due
-        comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or steps.is_done_by("operation resume")
+        due = checklist.due
+        comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or checklist.is_done_by("operation resume")
         if not comes_first and current != _WAIT:
             due = replace(due, title=rows[current].title)
         name = "the key counts" if self._finding.name == KEY_METRIC else brief(self._finding.name)
-        is_running = steps.is_done_by("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
-        steps = replace(steps, subject=name, faulty_ids=self._faulty_ids, began=self._first_step_time())
-        return replace(steps, rows=rows, current=current, due=due, is_running=is_running)
+        is_running = checklist.is_done_by("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
+        checklist = replace(checklist, subject=name, faulty_ids=self._faulty_ids, began=self._first_step_time())
+        return replace(checklist, rows=rows, current=current, due=due, is_running=is_running)
 
     def _first_step_time(self) -> datetime | None:
         actions = self._situation.actions
         times = (actions.held_at, *(purchase.began for purchase in actions.purchases))
         return min((time for time in times if time and time >= self._since), default=None)
 
-    def _current(self) -> int:
-        steps = self._steps
-        if (position := _ROWS_BY_VERB.get(_row_verb(steps.due, self._finding.steps))) is not None:
+    def _current_row(self) -> int:
+        """Return the index of the current row: by the due command, or else by how far the cluster has come."""
+        plain_list = self._plain_list
+        if (position := _ROWS_BY_VERB.get(_row_verb(plain_list.due, self._finding.steps))) is not None:
             return position
         states = {hsm.hsm_id: hsm.state for hsm in self._situation.cluster.hsms}
         if any(states.get(hsm_id) is HsmState.DELETE_IN_PROGRESS for hsm_id in self._faulty_ids):
             return _REMOVE
         if _is_adding(self._situation):
             return _ADD
-        if self._joined:
+        if self._joined_hsms:
             return _VERIFY
         if not self._has_waited():
             return _WAIT
         return _ADD if self._is_located() else _FIND
 
     def _rows(self, current: int) -> list[tuple[str, bool]]:
+        """Return the title of each row, and whether it is done."""
         situation = self._situation
         held_at = situation.actions.held_at
         was_held = situation.hold is not None or (held_at is not None and held_at >= self._since)
-        faulty = some_hsms(self._faulty_ids)
+        faulty_names = some_hsms(self._faulty_ids)
         is_located = self._is_located()
-        find = "Find the faulty HSM"
+        find_title = "Find the faulty HSM"
         if is_located and not self._removed_ids and self._finding.certainty is not Certainty.CERTAIN:
-            find += f": probably {faulty}"
+            find_title += f": probably {faulty_names}"
         elif is_located:
-            find += f": {faulty}"
-        zones = [hsm.zone for hsm in self._joined]
+            find_title += f": {faulty_names}"
+        zones = [hsm.zone for hsm in self._joined_hsms]
         if is_located and not zones:
             zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._faulty_ids]
-        is_added = bool(self._joined) and all(hsm.state is HsmState.ACTIVE for hsm in self._joined)
+        is_added = bool(self._joined_hsms) and all(hsm.state is HsmState.ACTIVE for hsm in self._joined_hsms)
         return [
             ("Block deletions", was_held),
             ("Wait 15 minutes for AWS to copy the key", self._has_waited()),
-            (find, is_located),
+            (find_title, is_located),
             (addition_title(zones), is_added),
             ("Check that the new HSM has the key", is_added and current > _VERIFY and self._was_verified(current)),
             ("Release the hold", was_held and situation.hold is None and current > _RELEASE),
-            (f"Remove {faulty if is_located else 'the faulty HSM'}", current == _CHECK),
+            (f"Remove {faulty_names if is_located else 'the faulty HSM'}", current == _CHECK),
             ("Check the cluster", False),
         ]
 
@@ -282,12 +300,16 @@ class _MissingKeyRows:
     def _is_located(self) -> bool:
         """Return whether the HSM is known well enough to be replaced."""
         is_replaceable = any(_verb(step) == "hsm add" for step in self._finding.steps)
-        return bool(self._faulty_ids) and (is_replaceable or bool(self._joined))
+        return bool(self._faulty_ids) and (is_replaceable or bool(self._joined_hsms))
 
     def _was_verified(self, current: int) -> bool:
-        """Return whether the key was seen on the other HSMs before the removal, which may have come unadvised."""
-        was_advised = current != _CHECK and not self._steps.is_done_by("hsm wait")
-        return was_advised or self._situation.were_checked(self._joined)
+        """Return whether the key was verified on the new HSMs before the removal.
+
+        If hsmctl is advising the removal, it was. Once the removal has begun, the operator may have skipped ahead, so a
+        check must have covered the new HSMs.
+        """
+        was_advised = current != _CHECK and not self._plain_list.is_done_by("hsm wait")
+        return was_advised or self._situation.were_checked(self._joined_hsms)
 
 
 def _is_adding(situation: Situation) -> bool:
@@ -295,11 +317,12 @@ def _is_adding(situation: Situation) -> bool:
 
 
 def _row_verb(due: NextStep, steps: Sequence[NextStep]) -> str:
-    """Return the verb that says whose turn it is: a resumption belongs to the row of the step that it blocks."""
+    """Return the command name that selects the current row. `operation resume` takes that of the step it blocks."""
     if _verb(due) == "operation resume":
         return _verb(steps[steps.index(due) + 1])
     return _verb(due)
 
 
 def _verb(step: NextStep) -> str:
+    """Return the name of a step's command, such as `hsm add`; empty if it has none."""
     return step.command.verb if isinstance(step.command, Command) else ""

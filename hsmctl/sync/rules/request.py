@@ -1,4 +1,8 @@
-"""What is asked of a sync check: how to read, for how long, and what it must show besides equal keys."""
+"""The options of a sync check, which finds out whether all HSMs hold the same keys.
+
+Commands and screens build a `SyncRequest` and pass it to `SyncChecks.check`. It says what to read and for how long. Its
+`Requirements` are what the check must show besides equal keys.
+"""
 
 from __future__ import annotations
 
@@ -9,20 +13,25 @@ if TYPE_CHECKING:
     from hsmctl.sync.rules.replicas.baseline import Baseline
 
 LAB_NODE = "lab-node"
+"""The value of `--via` that reads each HSM of the lab, hsmctl's emulator, as a token of its own."""
 EACH_HSM = "each-hsm"
+"""The value of `--via` that reads each HSM of a real cluster separately through a client host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Requirements:
-    """What a check must show besides equal keys. They decide its exit code, and are not remembered."""
+    """What a check must show besides equal keys. This decides its exit code, but not the stored result."""
 
     listed_keys: bool = False
     """Whether the keys of every crypto user must have been listed; keys that are being copied then pass."""
     proved: bool = False
+    """Whether every key must have been verified cryptographically."""
     full_scope: bool = False
+    """Whether every object on the HSMs must have been visible."""
     copies: int = 0
-    """The smallest number of HSMs or tokens that must hold each key."""
+    """The smallest number of HSMs or tokens that must hold each key; 0 for no such demand."""
     baseline: Baseline | None = None
+    """A saved list of keys, all of which must still exist with the same value."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,20 +39,21 @@ class SyncRequest:
     """The options of one check; the defaults are those of a plain `sync check`."""
 
     via: str | None = None
-    """The highest level of evidence, or lab-node or each-hsm, which read the HSMs one by one."""
+    """What to read: evidence up to `control`, `host` or `login`, or `lab-node` or `each-hsm`. None for the default."""
     client: str | None = None
+    """The client host to use; None for the first that serves the cluster."""
     names: tuple[str, ...] = ()
-    """The HSMs, tokens or clusters to compare, instead of the target's."""
+    """The HSMs, tokens or clusters to compare; empty for those of the cluster or the context."""
     reads_tokens: bool = False
-    """Whether the keys must be read over PKCS#11, as for names, proofs and baselines."""
+    """Whether the keys must be read over PKCS#11, as `names`, `deep` and baselines require."""
     deep: bool = False
-    """Whether each key is used once, which proves it."""
+    """Whether to verify each key cryptographically by using it once."""
     confirmed: bool = False
-    """Whether the operator has agreed to that."""
+    """Whether the operator has agreed to `deep` with --yes."""
     command: str = "sync check"
-    """The command that asks."""
+    """The command that runs the check, for error messages."""
     requirements: Requirements = Requirements()
     seconds: float | None = None
-    """Its share of the time limit; None for all that is left."""
+    """The check's share of the command's time limit; None for all that is left."""
     in_background: bool = False
-    """Whether the program goes on after the check, so that no alarm may end it."""
+    """Whether the program goes on after the check, so that no alarm signal may be used to end it."""

@@ -1,6 +1,12 @@
-"""What `--require-keys` demands: every crypto user's keys were listed, and all that is open settles by itself.
+"""The rules of `sync check --require-keys`, the option for scheduled checks.
 
-`KeyScope.is_enough` says whether a user may be left out.
+It changes the exit code in two directions. It is stricter about scope: the check fails unless every crypto user's keys
+were listed, apart from accepted users, whose keys may be compared by count alone (`kmsuser` and the setting
+`count_only_users`). It is more lenient about time: keys that are being copied and HSMs that are joining pass, so that a
+busy cluster raises no false alarm.
+
+A `CoverageReport` is the result for a real cluster, and a `Report` compares HSMs or tokens directly. A gap here is a
+finding that says whose keys were not listed.
 """
 
 from __future__ import annotations
@@ -29,7 +35,7 @@ from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
 
-_COUNTS_SHOW = "Counts show a key that an HSM lacks, but not one that differs."
+_LIMIT_OF_COUNTS = "Counts show a key that an HSM lacks, but not one that differs."
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,11 +43,11 @@ class RequiredUsers:
     """What the settings of a cluster say about its crypto users; the names are in lower case."""
 
     named: frozenset[str] = frozenset()
-    """Those who must list their keys in any case."""
+    """The users that the context logs in as. They must list their keys in any case."""
     accepted: frozenset[str] = frozenset()
-    """Those whose keys may be compared by count alone."""
+    """The users whose keys may be compared by count alone."""
     section: ClusterSection | None = None
-    """Where a hint puts the cluster's settings; None for the context itself."""
+    """The cluster's section of the settings, which suggested commands change; None for the context itself."""
 
     @classmethod
     def of(cls, checked_users: Collection[str], count_only_users: Collection[str]) -> RequiredUsers:
@@ -57,51 +63,59 @@ def user_failures(listing: ClusterKeyListing) -> list[str]:
 
 
 def unaccepted(users: Collection[str], accepted: Collection[str]) -> list[str]:
-    """Return the users whose keys must be listed."""
+    """Return the users who are not among the `accepted` ones, sorted."""
     return sorted(user for user in users if user not in accepted)
 
 
 def why_unaccepted(users: Sequence[str]) -> str:
-    """Return the failure for these users, which names them and the setting."""
+    """Return the sentence that these users' keys were not listed, and that no setting exempts them."""
     whom = "that user" if len(users) == 1 else "them"
     return f"The keys of {user_names(users)} were not listed, and the setting count_only_users does not name {whom}"
 
 
 def accept_command(users: Sequence[str], section: ClusterSection | None) -> Command:
-    """Return the command that accepts a comparison by count for these users, and leaves other clusters as they are."""
+    """Return the command that adds these users to `count_only_users` in the cluster's section of the settings."""
     values = {"count_only_users": ",".join(users)}
     return config_set_in(section, values, add=True)
 
 
 def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFinding | None:
-    """Return why a listing of this cluster's keys is not enough; None if it is."""
+    """Return a finding that says why the listing of a cluster's keys is not enough; None if it is.
+
+    Args:
+        scope: Whose keys were listed; None if no crypto user logged in.
+    """
     listed_by = scope.listed_by if scope else ()
     if named_users := unaccepted(required.named, listed_by):
-        return _gap(f"The keys of {user_names(named_users)} were not listed")
+        return _gap_finding(f"The keys of {user_names(named_users)} were not listed")
     if scope is None:
-        return _gap("No keys were listed, because no crypto user logged in")
+        return _gap_finding("No keys were listed, because no crypto user logged in")
     if scope.is_enough:
         return None
     if scope.unlisted is None:
-        return _gap("The keys of other crypto users were not listed, and no client host has named these users")
-    for other in scope.unlisted:
-        if other.user in listed_by:
-            return _gap(f"The listing of {other.user} is incomplete: {other.why}")
-    users = [other.user for other in scope.missing]
-    fixes = [Fix.of_hint(other.fix) for other in scope.unlisted if other.user == users[0] and other.fix]
+        return _gap_finding("The keys of other crypto users were not listed, and no client host has named these users")
+    for unlisted_user in scope.unlisted:
+        if unlisted_user.user in listed_by:
+            return _gap_finding(f"The listing of {unlisted_user.user} is incomplete: {unlisted_user.why}")
+    users = [unlisted_user.user for unlisted_user in scope.missing]
+    fixes = [
+        Fix.of_hint(unlisted_user.fix)
+        for unlisted_user in scope.unlisted
+        if unlisted_user.user == users[0] and unlisted_user.fix
+    ]
     steps = [NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True) for fix in fixes]
     accept = accept_command(users, required.section)
-    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", _COUNTS_SHOW, accept, due=True))
-    return replace(_gap(why_unaccepted(users)), steps=tuple(steps))
+    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", _LIMIT_OF_COUNTS, accept, due=True))
+    return replace(_gap_finding(why_unaccepted(users)), steps=tuple(steps))
 
 
-def _gap(says: str) -> CoverageFinding:
+def _gap_finding(says: str) -> CoverageFinding:
     level = EvidenceLevel.LOGIN
     return CoverageFinding(EvidenceKind.CONNECTION, level, says, EvidenceSeverity.UNSEEN, level, headline=says)
 
 
 def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:
-    """Return the report with a finding about keys that were not listed, unless it fails anyway."""
+    """Return the report as incomplete if required keys were not listed. One that fails anyway is unchanged."""
     evidence = report.evidence
     if evidence.are_counts_enough:
         return report
@@ -115,17 +129,20 @@ def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageRep
 
 
 def offer_counting(report: CoverageReport, section: ClusterSection) -> CoverageReport:
-    """Add the step that accepts the lack of a client host, if that is the worst finding."""
-    worst, *others = report.findings
-    if worst.kind is not EvidenceKind.CONNECTION or worst.source is EvidenceLevel.CONTROL:
+    """Return the report with a step that sets `count_only`, if its worst finding is about a host or a login.
+
+    This is for a cluster without a client host, where only counts can be compared.
+    """
+    worst_finding, *other_findings = report.findings
+    if worst_finding.kind is not EvidenceKind.CONNECTION or worst_finding.source is EvidenceLevel.CONTROL:
         return report
     title = "Accept a comparison by count while the cluster has no client host"
-    step = NextStep(StepAction.REPAIR, title, _COUNTS_SHOW, section.command({"count_only": "true"}), due=True)
-    return replace(report, findings=(replace(worst, steps=(*worst.steps, step)), *others))
+    step = NextStep(StepAction.REPAIR, title, _LIMIT_OF_COUNTS, section.command({"count_only": "true"}), due=True)
+    return replace(report, findings=(replace(worst_finding, steps=(*worst_finding.steps, step)), *other_findings))
 
 
 def settled_exit(report: CoverageReport) -> ExitCode:
-    """Return the exit code without regard to keys that are being copied, and to counts that cannot be compared yet."""
+    """Return the exit code, ignoring keys that are being copied and counts that cannot be compared yet."""
     only_needs_time = all(problem.cause == COPYING or problem.kind is EvidenceKind.COUNT for problem in report.problems)
     if report.verdict is SyncVerdict.INCOMPLETE and only_needs_time:
         return ExitCode.OK

@@ -1,4 +1,12 @@
-"""The result of a sync check: what its sources found, joined into one verdict, one sentence and one exit code."""
+"""Joins what a sync check has found into its final verdict, sentence and exit code.
+
+There are two kinds of result. An `EvidenceResult` judges a real cluster by what AWS and a client host report. A
+`ComparisonResult` compares HSMs or tokens that were read separately. `checks.py` starts with a plain result, and each
+`with_…` function returns it with one more aspect: the clusters behind the tokens, or a requirement such as
+`--min-copies`.
+
+The exit code NO (1) means that something is wrong, and PARTIAL (6) that something could not be checked.
+"""
 
 from __future__ import annotations
 
@@ -24,36 +32,42 @@ class EvidenceResult:
 
     cluster: Cluster
     levels: frozenset[EvidenceLevel]
+    """The levels of evidence that the check tried to read."""
     report: CoverageReport
     exit_code: ExitCode
     not_read: HsmctlError | None = None
-    """Why its HSMs were not read one by one, if that was asked for."""
+    """Why the HSMs could not be read one by one, if `--via each-hsm` fell back to this result."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ComparisonResult:
-    """HSMs or tokens that were read one by one. Verdict, sentence and exit code include all that follows them."""
+    """HSMs or tokens that were read one by one.
+
+    `report` is the bare comparison. `verdict`, `says` (the result as a sentence) and `exit_code` also take the other
+    fields into account.
+    """
 
     report: Report
     verdict: SyncVerdict
     says: str
     exit_code: ExitCode
     each_hsm_of: Cluster | None = None
-    """The cluster whose HSMs were read through a client host."""
+    """The cluster whose HSMs were read through a client host; None if PKCS#11 was used."""
     vanished: tuple[CoverageFinding, ...] = ()
-    """The reported keys and users that are gone without a deletion."""
+    """The keys and users that had a problem earlier, and are now gone without a logged deletion."""
     gaps: tuple[CoverageFinding, ...] = ()
     """Why the keys that were listed are not enough for --require-keys."""
     scarce: tuple[ScarceKey, ...] = ()
+    """The keys with fewer copies than --min-copies demands."""
     baseline: BaselineChanges | None = None
     clusters: tuple[EvidenceResult, ...] = ()
     """The evidence of the clusters behind the tokens."""
     clusters_error: HsmctlError | None = None
-    """Why that of the other clusters was not read."""
+    """The error that kept the evidence of the remaining clusters from being read."""
 
 
 SyncResult = EvidenceResult | ComparisonResult
-"""Each has a JSON schema of its own."""
+"""The result of any sync check. Each of the two kinds has its own JSON schema."""
 
 
 def evidence_result(
@@ -65,7 +79,7 @@ def evidence_result(
 ) -> EvidenceResult:
     """Return the result of a cluster's evidence under these requirements."""
     code = report.exit_code
-    if report.parking:  # it has no keys to list
+    if report.parking:  # a parked cluster has no HSM, so no keys to list
         requirements = Requirements()
     if requirements.listed_keys:
         report = require_keys(report, required)
@@ -76,19 +90,22 @@ def evidence_result(
 
 
 def comparison_result(report: Report, vanished: Sequence[CoverageFinding] = ()) -> ComparisonResult:
-    """Return the result of a comparison. HSMs that agree do not pass if all lack something that was reported."""
+    """Return the result of a comparison.
+
+    HSMs that agree do not pass if a key or user has `vanished`: they may agree only because the last copy is gone.
+    """
     result = ComparisonResult(
         report=report, verdict=report.verdict, says=report.words, exit_code=report.exit_code, vanished=tuple(vanished)
     )
     if not vanished or report.exit_code not in (ExitCode.OK, ExitCode.PARTIAL):
         return result
-    if lost := [finding for finding in vanished if finding.severity.exit_code is ExitCode.NO]:
-        return replace(result, verdict=SyncVerdict.NOT_IN_SYNC, says=lost[0].sentence, exit_code=ExitCode.NO)
+    if lost_findings := [finding for finding in vanished if finding.severity.exit_code is ExitCode.NO]:
+        return replace(result, verdict=SyncVerdict.NOT_IN_SYNC, says=lost_findings[0].sentence, exit_code=ExitCode.NO)
     return replace(result, verdict=SyncVerdict.INCOMPLETE, says=vanished[0].sentence, exit_code=ExitCode.PARTIAL)
 
 
 def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUsers]) -> ComparisonResult:
-    """Return the result under --require-keys; `required` has each cluster whose listing must be whole."""
+    """Return the result under --require-keys. `required` says, by cluster id, whose keys must be listed."""
     report = result.report
     code = result.exit_code if result.vanished else comparison_exit(report)
     findings = (listing_gap(report.key_scopes.get(cluster_id), users) for cluster_id, users in required.items())
@@ -99,7 +116,10 @@ def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUs
 
 
 def with_requirements(result: ComparisonResult, requirements: Requirements) -> ComparisonResult:
-    """Return the result with the other requirements; those that were not met come first in its sentence."""
+    """Return the result under the baseline, --min-copies, --require and --require-scope.
+
+    Sentences about unmet requirements are put before the result's own.
+    """
     report = result.report
     # A key that seems to be missing may be among what could not be read.
     missing_code = ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
@@ -121,6 +141,13 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
 
 
 def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: ExitCode) -> ComparisonResult:
+    """Return the result with its changes since the baseline.
+
+    The keys of a user who could not be listed now are not called missing; they make the check incomplete.
+
+    Args:
+        missing_code: The exit code if keys are missing or changed.
+    """
     unlisted_users = set()
     for scope in result.report.key_scopes.values():
         if scope.unlisted is None and not scope.complete:
@@ -142,7 +169,7 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
 
 
 def _add_failure(result: ComparisonResult, sentences: Sequence[str], code: ExitCode) -> ComparisonResult:
-    """Return the result after the sentences about a requirement, with this exit code unless its own is worse."""
+    """Return the result with these sentences put first, and with this exit code unless its own is worse."""
     if result.exit_code not in (ExitCode.OK, ExitCode.PARTIAL):
         code = result.exit_code
     return replace(result, says=". ".join([*sentences, result.says]), exit_code=code)
@@ -174,6 +201,7 @@ def with_clusters(
 
 
 def _joined_verdict(comparison: SyncVerdict, evidence: set[SyncVerdict]) -> SyncVerdict:
+    """Return the overall verdict. A cluster that could not be checked makes a passing comparison incomplete."""
     if SyncVerdict.NOT_IN_SYNC in (comparison, *evidence):
         return SyncVerdict.NOT_IN_SYNC
     if SyncVerdict.ATTRIBUTES_DIFFER in evidence:

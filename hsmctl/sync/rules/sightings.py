@@ -1,4 +1,13 @@
-"""Finds the keys and users that were reported earlier in a new listing, or their deletion in the audit logs."""
+"""Decides what became of a key or user about which an earlier check stored a problem.
+
+The answer is a `Sighting`, which the new check stores in its observation. `IN_ORDER`: it is listed and consistent, so
+the problem is closed. `ABSENT`: it is no longer listed. For an absent one the audit logs decide between `DELETED`,
+which also closes the problem, and `NO_DELETION`, which means that it is lost.
+
+The hard part is to recognize the same key, because labels repeat and key references (handles, in the logs) are reused.
+A subject is a part of the cluster that a check saw completely, such as the keys of one crypto user. In the logs,
+`INSERT` is an HSM receiving a copy of a key, and `TOMBSTONE` a deletion.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +27,7 @@ from hsmctl.sync.rules.evidence.key_location import HALF_DELETED
 from hsmctl.token.rules.key import ObjectClass, text
 
 CLOCKS_APART = timedelta(minutes=10)
-"""How far before and after a look the logs are searched, because it may have been made by another clock."""
+"""How far before and after a check the logs are searched, since its machine's clock may have been wrong."""
 LOG_DELAY = timedelta(minutes=15)
 """After this time a deletion is expected in the audit logs."""
 _CREATES = {*CREATES, "CN_CREATE_USER", "CN_CREATE_CO"}
@@ -26,22 +35,25 @@ _DELETES = {TOMBSTONE, "CN_DELETE_USER"}
 
 
 def seen_key(key: ReportedKey) -> SeenKey:
-    """A key of cloudhsm-cli, without the values about which HSMs disagree."""
+    """Return what identifies a key that cloudhsm-cli listed, without the values about which HSMs disagree."""
 
-    def agreed(value: str) -> str:
+    def unless_inconsistent(value: str) -> str:
         return "" if value == INCONSISTENT else value
 
     return SeenKey(
-        label=text(agreed(key.label).encode(errors="replace")),
+        label=text(unless_inconsistent(key.label).encode(errors="replace")),
         reference=key.reference,
-        object_class=agreed(key.object_class),
-        check_value=agreed(key.check_value),
+        object_class=unless_inconsistent(key.object_class),
+        check_value=unless_inconsistent(key.check_value),
         owner=next(iter(key.owners), "").lower(),
     )
 
 
 class KeyIndex:
-    """Finds a key again. References are used again, labels change and repeat, and PKCS#11 shows no reference."""
+    """Finds a key of one check among the keys of another.
+
+    No single value identifies a key: references are reused, labels change and repeat, and PKCS#11 shows no reference.
+    """
 
     def __init__(self, keys: Iterable[SeenKey]) -> None:
         self._by_reference = defaultdict(list)
@@ -52,18 +64,22 @@ class KeyIndex:
                 self._by_reference[key.reference].append(key)
 
     def same_as(self, key: SeenKey) -> list[SeenKey]:
-        """The keys that can be this one."""
+        """Return the indexed keys that can be the same object as this key."""
         candidates = dict.fromkeys((*self._by_reference[key.reference], *self._by_label[key.label]))
         return [candidate for candidate in candidates if _is_same(key, candidate)]
 
     def copies_of(self, key: SeenKey) -> list[SeenKey]:
-        """The keys with its label and value, as one that was imported again."""
+        """Return the keys that equal this one in all but the reference, as after it was imported again."""
         if not key.check_value:
             return []
         return [copy for copy in self._by_label[key.label] if replace(copy, reference=key.reference) == key]
 
 
 def _is_same(first: SeenKey, second: SeenKey) -> bool:
+    """Return whether two descriptions can be of the same key. An empty value is unknown.
+
+    Without both references the label decides. With equal references the check value decides, or else the label.
+    """
     if first.object_class and second.object_class and first.object_class != second.object_class:
         return False
     if not (first.reference and second.reference):
@@ -76,18 +92,23 @@ def _is_same(first: SeenKey, second: SeenKey) -> bool:
 
 
 def with_problem_ids(findings: Iterable[Finding], problems: Sequence[OpenProblem]) -> Iterator[Finding]:
-    """The findings, in which a key that was reported before continues its problem."""
+    """Yield the findings, giving each finding about a key the id of the open problem that it continues.
+
+    A key without an open problem gets a new id. A key with several open problems is yielded once for each.
+    """
     unused_ids = defaultdict(list)  # machines that did not share their state may each have given it one
     for problem in problems:
         if problem.finding.key:
             unused_ids[problem.finding.key].append(problem.finding.problem_id)
-    reported = KeyIndex(unused_ids)
+    reported_index = KeyIndex(unused_ids)
     for finding in findings:
         key = finding.key
         if key is None:
             yield finding
             continue
-        problem_ids = [problem_id for earlier in reported.same_as(key) for problem_id in unused_ids.pop(earlier, [])]
+        problem_ids = [
+            problem_id for earlier_key in reported_index.same_as(key) for problem_id in unused_ids.pop(earlier_key, [])
+        ]
         for problem_id in problem_ids or [f"key {key.reference} {key.object_class} {key.check_value} {key.label}"]:
             yield replace(finding, problem_id=problem_id)
 
@@ -95,52 +116,80 @@ def with_problem_ids(findings: Iterable[Finding], problems: Sequence[OpenProblem
 def key_sightings(
     problems: Sequence[OpenProblem], in_order: Mapping[SeenKey, bool], subjects: Collection[Subject]
 ) -> dict[str, Sighting]:
-    """What a listing of every HSM shows of the reported keys; it can miss none of these subjects."""
-    listed = KeyIndex(in_order)
+    """Return what a listing of every HSM shows about the keys of open problems, by problem id.
+
+    A key that still differs gets no sighting, and neither does one that the listing could not have shown.
+
+    Args:
+        in_order: Each listed key, and whether it is consistent on all HSMs.
+        subjects: The crypto users' keys for which the listing is complete. Only such a key can be `ABSENT`.
+    """
+    listed_index = KeyIndex(in_order)
     sightings = {}
     for problem in problems:
         finding = problem.finding
         if finding.key is None:
             continue
-        keys = listed.same_as(finding.key) or listed.copies_of(finding.key)
+        matching_keys = listed_index.same_as(finding.key) or listed_index.copies_of(finding.key)
         is_listed_by_owner = bool(finding.key.owner) and keys_of(finding.key.owner) in subjects
-        if keys and all(in_order[key] for key in keys):
+        if matching_keys and all(in_order[key] for key in matching_keys):
             sightings[finding.problem_id] = Sighting.IN_ORDER
-        elif not keys and (finding.subject in subjects or is_listed_by_owner):
+        elif not matching_keys and (finding.subject in subjects or is_listed_by_owner):
             sightings[finding.problem_id] = Sighting.ABSENT
     return sightings
 
 
-def logged_sighting(problem: OpenProblem, logs: Mapping[str, HsmLog], look: Observation) -> Sighting | None:
-    """What the logs say about a key or user that a look no longer lists. Those of HSMs that are gone count too."""
+def logged_sighting(problem: OpenProblem, logs: Mapping[str, HsmLog], observation: Observation) -> Sighting | None:
+    """Return what the audit logs show about a key or user that a check no longer lists.
+
+    `DELETED` needs one logged deletion, also by an HSM that has left since. `NO_DELETION` needs complete logs of all
+    HSMs, 15 minutes after the key or user was first missed. Anything else stays `ABSENT`. The result is None if the key
+    may only have become invisible, because its owner was not listed and no HSM has left.
+
+    Args:
+        observation: The observation of the check that is running.
+    """
     key = problem.finding.key
     hsms_then = {*problem.found_in.scope.hsms}
     if _has_deletion(problem, {hsm_id: log.entries for hsm_id, log in logs.items()}):
         return Sighting.DELETED
-    if key and key.owner and key.object_class != ObjectClass.PUBLIC and keys_of(key.owner) not in look.scope.subjects:
+    if (
+        key
+        and key.owner
+        and key.object_class != ObjectClass.PUBLIC
+        and keys_of(key.owner) not in observation.scope.subjects
+    ):
         # Its owner may only have stopped sharing it.
-        return None if hsms_then.issubset(look.scope.hsms) else Sighting.ABSENT
-    whole_logs = {hsm_id for hsm_id, log in logs.items() if not log.doubt and not any(gaps(log.entries))}
-    are_read = whole_logs >= {*hsms_then, *look.scope.hsms}
-    are_due = problem.vanished_in is not None and look.at - problem.vanished_in.at >= LOG_DELAY
-    if are_read and are_due and (key is None or (key.reference and not _are_late(logs, problem))):
+        return None if hsms_then.issubset(observation.scope.hsms) else Sighting.ABSENT
+    complete_log_ids = {hsm_id for hsm_id, log in logs.items() if not log.doubt and not any(gaps(log.entries))}
+    are_all_logs_complete = complete_log_ids >= {*hsms_then, *observation.scope.hsms}
+    is_deletion_overdue = problem.vanished_in is not None and observation.at - problem.vanished_in.at >= LOG_DELAY
+    if (
+        are_all_logs_complete
+        and is_deletion_overdue
+        and (key is None or (key.reference and not _are_logs_late(logs, problem)))
+    ):
         return Sighting.NO_DELETION
     return Sighting.ABSENT
 
 
-def _are_late(logs: Mapping[str, HsmLog], problem: OpenProblem) -> bool:
-    """Whether an HSM's log has entries, but not yet the login of the look that missed the key."""
+def _are_logs_late(logs: Mapping[str, HsmLog], problem: OpenProblem) -> bool:
+    """Return whether an HSM's log has entries, but not yet the login of the check that missed the key."""
     missed_in = problem.vanished_in or problem.found_in
-    asked = (logs[hsm_id] for hsm_id in missed_in.scope.hsms if hsm_id in logs)
-    return any(log.entries and not log.reaches(missed_in.at - CLOCKS_APART) for log in asked)
+    relevant_logs = (logs[hsm_id] for hsm_id in missed_in.scope.hsms if hsm_id in logs)
+    return any(log.entries and not log.reaches(missed_in.at - CLOCKS_APART) for log in relevant_logs)
 
 
 def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]) -> bool:
-    """Whether an HSM deleted it or its owner."""
+    """Return whether an HSM logged the deletion of the problem's key or user, or of the key's owner.
+
+    For a half deleted key, the deletions that caused the problem do not count again: an HSM that lacked the key must
+    have received it back and deleted it once more.
+    """
     finding = problem.finding
     last_seen = problem.found_in.at
     handle = handle_of(finding.key.reference) if finding.key else 0
-    reuses = [
+    reuse_times = [
         entry.at
         for log in logs.values()
         for entry in log
@@ -148,24 +197,24 @@ def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]
     ]
     for hsm_id, log in logs.items():
         entries = [entry for entry in log if entry.code == SUCCESS and entry.at >= last_seen - CLOCKS_APART]
-        about_key = [entry for entry in entries if handle and handle in entry.handles]
-        about_owner = [entry for entry in entries if not entry.handles and entry.user.lower() == finding.owner]
-        if reuses:  # copies from then on are those of another key
-            reused_at = min(reuses) - CLOCK_DIFFERENCE
-            about_key = [entry for entry in about_key if entry.opcode != INSERT or entry.at < reused_at]
+        key_entries = [entry for entry in entries if handle and handle in entry.handles]
+        owner_entries = [entry for entry in entries if not entry.handles and entry.user.lower() == finding.owner]
+        if reuse_times:  # copies from then on are those of another key
+            reused_at = min(reuse_times) - CLOCK_DIFFERENCE
+            key_entries = [entry for entry in key_entries if entry.opcode != INSERT or entry.at < reused_at]
         if finding.cause == HALF_DELETED and hsm_id in finding.hsms:
-            about_key = _since_return(about_key, last_seen)
-            about_owner = []
+            key_entries = _entries_since_copied_back(key_entries, last_seen)
+            owner_entries = []
         owner_seen = last_seen
-        if finding.key is None and about_owner:
-            owner_seen = about_owner[-1].at  # a user is repaired by creating it again
-        if _ends_deleted(about_key, last_seen) or _ends_deleted(about_owner, owner_seen):
+        if finding.key is None and owner_entries:
+            owner_seen = owner_entries[-1].at  # a user is repaired by creating it again
+        if _ends_deleted(key_entries, last_seen) or _ends_deleted(owner_entries, owner_seen):
             return True
     return False
 
 
-def _since_return(entries: Sequence[AuditEntry], last_seen: datetime) -> list[AuditEntry]:
-    """The entries since a half deleted key was copied back to an HSM that had deleted it."""
+def _entries_since_copied_back(entries: Sequence[AuditEntry], last_seen: datetime) -> list[AuditEntry]:
+    """Return the entries since a half deleted key was copied back to this HSM; none if it never was."""
     was_deleted = False
     for index, entry in enumerate(entries):
         if entry.opcode == INSERT and (was_deleted or entry.at > last_seen):
@@ -175,7 +224,11 @@ def _since_return(entries: Sequence[AuditEntry], last_seen: datetime) -> list[Au
 
 
 def _ends_deleted(entries: Sequence[AuditEntry], last_seen: datetime) -> bool:
-    """Whether they delete what was seen then, and not an earlier or later holder of its handle or name."""
+    """Return whether the entries leave the key or user that existed at `last_seen` deleted.
+
+    A creation up to then, or a copy, undoes an earlier deletion. A creation after it is of another key or user with the
+    same handle or name, so the entries from there on are ignored.
+    """
     is_deleted = False
     for entry in entries:
         if entry.opcode in _CREATES and entry.at > last_seen + CLOCK_DIFFERENCE:

@@ -1,4 +1,11 @@
-"""What the next step depends on besides its problem: the cluster, the hold, earlier looks and the journal."""
+"""Gathers what the advice for an operator depends on, besides the problem itself.
+
+`next_steps.py` and `repair_list.py` get a `Situation` and ask it questions, such as whether a replacement was ordered
+already or an HSM may have the last copy of a key. It combines the cluster as AWS describes it, its hold (a mark that
+blocks deletions), its observations (the stored results of earlier checks) and the journal (hsmctl's record of changes).
+
+"Recent" means within the last 24 hours. A reading is a check that read each HSM separately.
+"""
 
 from __future__ import annotations
 
@@ -39,11 +46,13 @@ class Purchase:
 
     hsm_id: str
     began: datetime
+    """When the operation that created the HSM started."""
     ended: datetime
+    """When that operation was last updated."""
     beside: tuple[str, ...] = ()
-    """The HSMs that its AZ had then."""
+    """The ids of the HSMs that were in the same AZ when it was ordered."""
     despite_failure: bool = False
-    """Whether an HSM was degraded or unhealthy then."""
+    """Whether a precondition was waived for the order, as when an HSM was degraded or unhealthy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +63,7 @@ class EarlierActions:
     is_hold_for_keys: bool = False
     """Whether the last hold was set while keys were known to differ."""
     held_at: datetime | None = None
-    """When it was set."""
+    """When the last hold was set, even if it has been released since."""
 
 
 def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
@@ -90,7 +99,7 @@ def _time_of(record: Mapping[str, Any]) -> datetime | None:
 
 @dataclass(frozen=True, kw_only=True)
 class Situation:
-    """One cluster, now."""
+    """The present state of one cluster, and what was checked and done there before."""
 
     cluster: Cluster
     now: datetime
@@ -98,9 +107,12 @@ class Situation:
     observations: Sequence[Observation] = ()
     actions: EarlierActions = field(default_factory=EarlierActions)
     unhealthy: Collection[str] = ()
+    """The ids of the HSMs that CloudWatch reports as unhealthy."""
     key_counts: Samples = field(default_factory=dict)
+    """CloudWatch's recent key counts, by HSM id."""
     has_client_hosts: bool = False
     price_per_hour: Decimal | None = None
+    """The price of one HSM in USD, if the settings give it."""
     interrupted: Sequence[str] = ()
     """The ids of the cluster's open operations that no process is running."""
     password_command: str = ""
@@ -108,11 +120,11 @@ class Situation:
     checked_users: Collection[str] = ()
     """The crypto users as whom the context logs in."""
     section: ClusterSection | None = None
-    """Where the cluster's own settings go, if that is known."""
+    """The cluster's section of the settings, which suggested commands change; None if unknown."""
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:
-        """Return what the observations leave open."""
+        """The stored problems that no later observation has closed."""
         return open_problems(self.observations, self.cluster, self.now)
 
     @property
@@ -133,67 +145,94 @@ class Situation:
     @property
     def last_check(self) -> Observation | None:
         """Return the newest sync check, if it is recent."""
-        return next((look for look in reversed(self.observations) if look.verdict and self._is_recent(look)), None)
+        return next(
+            (
+                observation
+                for observation in reversed(self.observations)
+                if observation.verdict and self._is_recent(observation)
+            ),
+            None,
+        )
 
     @property
     def reading_failure(self) -> str:
         """Return why the last recent attempt to read each HSM failed; empty if it did not."""
-        for look in filter(self._is_recent, reversed(self.observations)):
-            if look.scope.method is Method.READING or READING_FAILED in look.details:
-                return str(look.details.get(READING_FAILED, ""))
+        for observation in filter(self._is_recent, reversed(self.observations)):
+            if observation.scope.method is Method.READING or READING_FAILED in observation.details:
+                return str(observation.details.get(READING_FAILED, ""))
         return ""
 
     def was_read_since(self, moment: datetime, problems: Sequence[OpenProblem]) -> bool:
-        """Return whether each of the present HSMs was read by itself, recently and after these problems arose.
+        """Return whether a recent check read each present HSM separately, after these problems arose.
 
-        `moment` is the earliest time at which they can have arisen: counts give it only to the minute.
+        Args:
+            moment: The earliest time at which the problems can have arisen. Counts give it only to the minute, so a
+                reading after it is still ignored if it did not know the problems.
         """
         hsm_ids = {hsm.hsm_id for hsm in self.cluster.active_hsms}
-        readings = (look for look in self.observations if look.scope.method is Method.READING and look.at >= moment)
-        later_readings = (look for look in readings if not any(_predates(look, problem) for problem in problems))
-        return any(self._is_recent(look) and hsm_ids <= {*look.scope.hsms} for look in later_readings)
+        readings = (
+            observation
+            for observation in self.observations
+            if observation.scope.method is Method.READING and observation.at >= moment
+        )
+        later_readings = (
+            observation for observation in readings if not any(_predates(observation, problem) for problem in problems)
+        )
+        return any(
+            self._is_recent(observation) and hsm_ids <= {*observation.scope.hsms} for observation in later_readings
+        )
 
     def were_checked(self, hsms: Sequence[Hsm]) -> bool:
         """Return whether a recent sync check has covered all of these HSMs."""
         hsm_ids = {hsm.hsm_id for hsm in hsms}
-        checks = (look for look in self.observations if look.verdict and self._is_recent(look))
-        return any(hsm_ids <= {*look.scope.hsms} for look in checks)
+        checks = (
+            observation for observation in self.observations if observation.verdict and self._is_recent(observation)
+        )
+        return any(hsm_ids <= {*observation.scope.hsms} for observation in checks)
 
     def remaining(self, leaving: Collection[str]) -> list[Hsm]:
-        """Return the other HSMs that work."""
+        """Return the ACTIVE, healthy HSMs that would remain without the `leaving` ones."""
         return [hsm for hsm in self.cluster.active_hsms if hsm.hsm_id not in (*leaving, *self.unhealthy)]
 
     def has_spare(self, leaving: Collection[str]) -> bool:
-        """Return whether two other HSMs work, and the AZs of these have as many of them as any."""
+        """Return whether the `leaving` HSMs need no replacement.
+
+        Two working HSMs must remain, and no AZ may be left with more HSMs than the AZ of a leaving one. For example, of
+        two HSMs in AZ a and one in AZ b, one in a can be spared.
+        """
         counts = Counter(hsm.zone for hsm in self.remaining(leaving))
         zones = [hsm.zone for hsm in self.cluster.hsms if hsm.hsm_id in leaving]
         return counts.total() >= 2 and all(counts[zone] == max(counts.values()) for zone in zones)
 
     def is_shown_on(self, problem: OpenProblem, hsms: Sequence[Hsm], leaving: Collection[str]) -> bool:
-        """Return whether the key of a problem is on one of these HSMs, by the rule that guards a removal."""
+        """Return whether a problem's key is shown to be on one of these HSMs, as the guard of a removal requires."""
         return not is_at_risk(problem, leaving, self._evidence(hsms), self.now)
 
     def copies_at_risk(self, leaving: Collection[str]) -> list[OpenProblem]:
-        """Return the keys and users that are not shown to be on another HSM. New keys get their time in the removal."""
+        """Return the problems of keys and users whose last copy may be on a `leaving` HSM.
+
+        New keys are left out, because the removal itself waits for them to be copied.
+        """
         remaining = self.remaining(leaving)
-        uneven = uneven_copies(self.problems, self._evidence(remaining), len(leaving))
-        overdue = (problem for problem in uneven if not problem.finding.is_new)
+        unevenly_copied = uneven_copies(self.problems, self._evidence(remaining), len(leaving))
+        overdue = (problem for problem in unevenly_copied if not problem.finding.is_new)
         return [problem for problem in overdue if not self.is_shown_on(problem, remaining, leaving)]
 
     def counts_most_keys(self, leaving: Collection[str]) -> bool:
-        """Return whether one of these HSMs last had more keys than all others."""
+        """Return whether a `leaving` HSM last counted more keys than all others, and so may have a last copy."""
         removal = Removal(hsm_ids=frozenset(leaving), keep={})
         return most_keys_remain(self.cluster, removal, Ok(self.key_counts), self.now).waiver == LAST_COPY_WAIVER
 
     def _evidence(self, hsms: Sequence[Hsm]) -> ClusterEvidence:
+        """Return minimal evidence in which only these HSMs are ACTIVE, for the rules of the removal guard."""
         hsm_ids = tuple(hsm.hsm_id for hsm in hsms)
         return ClusterEvidence(cluster_id=self.cluster.cluster_id, active=hsm_ids, hsms=self.cluster.hsms)
 
-    def _is_recent(self, look: Observation) -> bool:
-        return self.now - look.at <= RECENT
+    def _is_recent(self, observation: Observation) -> bool:
+        return self.now - observation.at <= RECENT
 
 
 def _predates(reading: Observation, problem: OpenProblem) -> bool:
-    """Return whether a reading could see a key, but knew of no problem with it and found none."""
+    """Return whether a reading is older than a problem: it covered the key, but neither knew nor found the problem."""
     known_ids = {*reading.sightings, *(finding.problem_id for finding in reading.findings)}
     return problem.finding.subject in reading.scope.subjects and problem.finding.problem_id not in known_ids

@@ -1,7 +1,9 @@
-"""Crypto users whose keys nobody has listed, and the HSMs that may hold the only copy of such a key.
+"""Finds the crypto users whose keys nobody has listed, and the HSMs that may have the only copy of such a key.
 
-An HSM that has missed or lost one key was out of step with the others, so it may also have a key that they lack. Counts
-cannot rule that out: a key too many and a key too few leave the count as it was.
+The guard of an HSM's removal and the operator's next steps use both. An HSM that has missed or lost one key was out of
+step with the others, so it may also have a key that they lack. Counts cannot rule that out: one key too many and one
+too few leave the count as it was. So such an HSM is safe to remove only if every user's keys were listed. All of this
+is derived from observations, the stored results of earlier checks.
 """
 
 from __future__ import annotations
@@ -14,29 +16,36 @@ from hsmctl.state.rules.observation import RECENT, Method, Observation, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 
 UNLISTED_OWNERS = "unlisted_owners"
-"""The detail of a sync check's observation that names them, even if AWS counts no key beyond those listed."""
+"""The name of the stored detail that has these users, even if AWS counts no key beyond those listed."""
 
 
 def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> tuple[str, ...] | None:
-    """Return the crypto users whose keys the last check did not list; None if no recent check has looked at keys."""
-    checks = [look for look in observations if look.verdict and look.has_checked_keys]
+    """Return the crypto users whose keys the last check did not list; None if no recent check looked at keys.
+
+    A check that read each HSM separately does not store all unlisted users. So it only removes the users whom it listed
+    from those of the check before, and adds its own.
+    """
+    checks = [observation for observation in observations if observation.verdict and observation.has_checked_keys]
     checks = [check for check in checks if now - check.at <= RECENT]
     if not checks:
         return None
     owners: set[str] = set()
     for check in checks:
-        if check.scope.method is Method.READING:  # it knows only the users that the counts leave open
+        if check.scope.method is Method.READING:  # it stores users only if the counts leave keys open
             owners = {owner for owner in owners if keys_of(owner) not in check.scope.subjects}
         else:
             owners = set()
         owners.update(check.unlisted_users)
-        if isinstance(stored := check.details.get(UNLISTED_OWNERS), list):
-            owners.update(map(str, stored))
+        if isinstance(stored_owners := check.details.get(UNLISTED_OWNERS), list):
+            owners.update(map(str, stored_owners))
     return tuple(sorted(owners))
 
 
 def hsms_that_missed_keys(problems: Sequence[OpenProblem]) -> set[str]:
-    """Return the HSMs that lack a key which is not new. A guess counts only for HSMs that were not read."""
+    """Return the HSMs that lack a key which is not new.
+
+    An HSM that was only inferred from counts or logs is left out if it was also read separately, and had the key.
+    """
     hsm_ids: set[str] = set()
     for problem in problems:
         finding = problem.finding

@@ -1,4 +1,9 @@
-"""The verdict words that a check of a cluster's evidence and a comparison of replicas share."""
+"""The verdicts of a sync check, which finds out whether all HSMs hold the same keys.
+
+They are shared by both kinds of check: that of a real cluster by what AWS and cloudhsm-cli report, and the direct
+comparison of HSMs or tokens. Each verdict has its word, its symbol, its Nagios level and its exit code; the last two
+default to OK.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +13,17 @@ from hsmctl.base.scale import Level, OpenScale
 
 
 class SyncVerdict(OpenScale):
-    """The result of a whole sync check, worst first. Only a comparison of replicas can find `in sync`."""
+    """The verdict of a check, worst first. Scripts read these words."""
 
     NOT_IN_SYNC = "not in sync", Mark.BAD, Level.CRITICAL, ExitCode.NO
     ATTRIBUTES_DIFFER = "attributes differ", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO
     INCOMPLETE = "incomplete", Mark.UNREADABLE, Level.WARNING, ExitCode.PARTIAL
+    """No difference is known, but something could not be checked, or keys are still being copied."""
     UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    """Nothing could be read."""
     PARKED = "parked", Mark.UNPROVEN
     """The cluster has no HSM on purpose, so nothing was compared."""
     NO_DIFFERENCE_SEEN = "no difference seen", Mark.REPORTED
+    """Everything that was compared agrees, but not every key was verified cryptographically."""
     IN_SYNC = "in sync", Mark.PROVED
+    """Every key was verified cryptographically on every HSM or token. Only a direct comparison can find this."""

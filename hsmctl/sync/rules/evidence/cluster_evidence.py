@@ -1,8 +1,12 @@
-"""Evidence about the keys, users and policies of a real cluster.
+"""The data with which a real cluster is judged: the evidence that was read, and the findings drawn from it.
 
-To its clients a CloudHSM cluster is one token, so no single source names the HSM that lacks a key. The service
-reports `full` or `inconsistent` for the HSMs that a client host is connected to, and AWS counts objects on each HSM.
-Whatever could not be read is reported as such and never counts as equal.
+To its clients a CloudHSM cluster is one token, so no single source names the HSM that lacks a key. cloudhsm-cli on a
+client host reports each key's and user's coverage: `full` if every connected HSM has it, else `inconsistent`.
+CloudWatch counts the keys and users on each HSM, and audit logs show creations and deletions.
+
+`evidence_check.py` collects these in a `ClusterEvidence`. The rules in this folder derive a `CoverageFinding` for each
+problem, with its `Clue`s (the evidence for it) and its `NextStep`s. Whatever could not be read is reported as such and
+never counts as equal.
 """
 
 from __future__ import annotations
@@ -80,10 +84,10 @@ class EvidenceKind(StrEnum):
 
 
 class EvidenceSeverity(Scale):
-    """What one finding of a sync check means, worst first. The worst one decides the `SyncVerdict`.
+    """How serious a finding is, worst first. Each word has a symbol, a Nagios level and an exit code.
 
-    DRIFT: the HSMs differ. ATTRIBUTES: only attributes of a key differ. UNSEEN: something could not be read. NOTE: it
-    is worth knowing, and the check still passes.
+    DRIFT: something is wrong, usually because the HSMs differ. ATTRIBUTES: only a key's attributes differ. UNSEEN:
+    something could not be checked. NOTE: worth knowing, but not known to be wrong.
     """
 
     DRIFT = "drift", Mark.BAD, Level.CRITICAL, ExitCode.NO
@@ -93,7 +97,7 @@ class EvidenceSeverity(Scale):
 
 
 class Certainty(StrEnum):
-    """How well the HSM of a finding is known."""
+    """How sure it is that a finding names the right HSM. With CANDIDATES, it is only narrowed down to several."""
 
     CERTAIN = "certain"
     PROBABLE = "probable"
@@ -103,7 +107,7 @@ class Certainty(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Clue:
-    """One link in the chain of evidence behind a finding."""
+    """One piece of evidence behind a finding: a short `title`, and the details in `says`."""
 
     title: str
     says: str
@@ -112,7 +116,7 @@ class Clue:
 
 
 class StepAction(StrEnum):
-    """What a next step does."""
+    """What kind of thing a next step is. HOLD blocks deletions on the cluster, and EVIDENCE asks for support."""
 
     HOLD = "hold"
     WAIT = "wait"
@@ -126,16 +130,18 @@ class StepAction(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class NextStep:
-    """One thing to do about a finding."""
+    """One thing for the operator to do about a finding."""
 
     action: StepAction
     title: str
+    """What to do, as a short imperative without a period; may be empty."""
     says: str
+    """The step's condition, cost or risk, in sentences; may be empty."""
     command: str = ""
     """The command with its arguments; empty if there is nothing to run."""
     done: bool = False
     due: bool = False
-    """Whether its condition holds now. Several steps that are due are a choice."""
+    """Whether the step can be taken now. If several steps are due, the operator chooses one."""
 
     @property
     def sentence(self) -> str:
@@ -146,7 +152,7 @@ class NextStep:
 
     @property
     def fix(self) -> Fix:
-        """Return its command, or else its sentence."""
+        """The step's command, or its sentence if there is nothing to run."""
         if self.command:
             return Fix(command=self.command, title=self.title)
         if self.action is StepAction.REPAIR:
@@ -155,7 +161,7 @@ class NextStep:
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """Format the step. One of a replacement also has its warning, because it costs money or can lose keys."""
+        """The step as lines of text. A step of a replacement keeps its warning: it costs money or can lose keys."""
         title = self.title
         if self.done:
             title += " (done)"
@@ -168,13 +174,16 @@ class NextStep:
 
 @dataclass(frozen=True, slots=True)
 class CoverageFinding:
-    """One thing that a sync check found wrong or could not see, with its evidence and the steps of its repair."""
+    """One problem that a check has found, or one thing that it could not check."""
 
     kind: EvidenceKind
     name: str
+    """The key, user, HSM, host, metric or level that the finding is about."""
     says: str
+    """What is wrong, without the name, such as "is missing on hsm-a"."""
     severity: EvidenceSeverity
     source: EvidenceLevel
+    """The level of evidence that showed the finding."""
     grade: Grade = Grade.REPORTED
     repair: str = ""
     """The command that repairs it; empty if there is none."""
@@ -184,17 +193,18 @@ class CoverageFinding:
     cause: str = ""
     """For a key: missing, lost, half deleted, different, attributes, sharing or being copied; else lasting gap."""
     troubles: tuple[str, ...] = ()
-    """For a user: the words of `Trouble` that apply."""
+    """For a user: what is wrong with it, as values of `Trouble`, such as locked."""
     hsms: tuple[str, ...] = ()
-    """The HSMs on which it is wrong."""
+    """The HSMs that have the problem; empty if they cannot be named."""
     candidates: tuple[str, ...] = ()
-    """Other HSMs on which it may be wrong."""
+    """Other HSMs that may have the problem."""
     holders: tuple[str, ...] = ()
-    """The HSMs that have the key or user, if recent counts that cover every owner show that."""
+    """The HSMs known to have the key or user, from recent counts that the listing explains in full."""
     certainty: Certainty = Certainty.UNKNOWN
     since: datetime | None = None
-    """The earliest time at which it is known to have been wrong."""
+    """The earliest time at which the problem is known to have existed."""
     effect: str = ""
+    """What the problem means for applications."""
     references: tuple[str, ...] = ()
     """The key references; two for a key pair."""
     facts: tuple[tuple[str, str], ...] = ()
@@ -204,13 +214,13 @@ class CoverageFinding:
     caution: str = ""
     """What must not be done."""
     listed_by: str = ""
-    """The crypto user whose login showed it."""
+    """The crypto user whose login showed the problem."""
     made_after: datetime | None = None
-    """For a key: it is known not to be older than this."""
+    """For a key: the earliest time at which it can have been created."""
     first_hsms: tuple[str, ...] = ()
-    """The HSMs that the cluster had when it was first found."""
+    """The HSMs that the cluster had when the problem was first found. Any other has joined since."""
     named_before: tuple[str, ...] = ()
-    """The HSMs that an earlier look named, if this one names none, as while a new HSM has no counts."""
+    """The HSMs that an earlier check named, if this one names none, as while a new HSM has no counts."""
 
     @property
     def sentence(self) -> str:
@@ -223,19 +233,19 @@ class CoverageFinding:
 
     @property
     def identity(self) -> tuple[str, str, str]:
-        """Return what stays the same from one check to the next."""
+        """The values by which the same finding is recognized in the next check."""
         if self.references:
             return self.kind, self.name, self.references[0]
         return self.kind, self.name, self.listed_by
 
     @property
     def fix(self) -> Fix:
-        """Return the first step that is due."""
+        """The command or sentence of the first step that is due."""
         return next((step.fix for step in self.steps if step.due), NO_FIX)
 
 
 def due_step(steps: Sequence[NextStep]) -> NextStep | None:
-    """Return the step to offer; of a choice, the side that the operator can finish alone."""
+    """Return the one step to offer now, or None. Of several, prefer one that needs nobody's support."""
     due_steps = [step for step in steps if step.due]
     return min(due_steps, key=lambda step: step.action is StepAction.EVIDENCE, default=None)
 
@@ -248,7 +258,7 @@ def password_step(stored: StoredPassword) -> NextStep:
 
 
 def some_hsms(hsm_ids: Sequence[str]) -> str:
-    """Return the first HSMs, and the number of the others."""
+    """Join the first three HSM ids for a sentence, and add how many more there are."""
     names = ", ".join(hsm_ids[:_MOST_NAMED])
     if len(hsm_ids) > _MOST_NAMED:
         names += f" and {len(hsm_ids) - _MOST_NAMED} more"
@@ -256,24 +266,27 @@ def some_hsms(hsm_ids: Sequence[str]) -> str:
 
 
 def minute(moment: datetime) -> str:
-    """Format a time to the minute, as exact as counts are."""
+    """Format a time in UTC to the minute, which is the resolution of CloudWatch's counts."""
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyAge:
-    """What is known about the past of a key that is not on every HSM."""
+    """What is known about the past of a key that is not on every HSM.
+
+    It separates a new key, which AWS is still copying, from an old key that an HSM has lost.
+    """
 
     made_at: datetime | None = None
-    """From an audit log."""
+    """When the key was created, according to an audit log."""
     made_after: datetime | None = None
-    """When a check began that did not list it."""
+    """The start of a check that did not list the key yet."""
     was_everywhere: bool = False
-    """Whether a check has listed it on all of these HSMs."""
+    """Whether an earlier check listed the key on all of the present HSMs."""
     was_reported: bool = False
-    """Whether it has an open problem other than being new."""
+    """Whether the key has an open problem other than being copied."""
     is_overdue: bool = False
-    """Whether that problem has lasted longer than a copy takes."""
+    """Whether that problem has lasted 15 minutes or more, which is longer than a copy takes."""
 
     @property
     def earliest(self) -> datetime | None:
@@ -283,7 +296,7 @@ class KeyAge:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEvidence:
-    """Everything that was read about one cluster; None if it was not asked for or not answered."""
+    """Everything that was read about one cluster. A field is None if it was not requested or not answered."""
 
     cluster_id: str
     active: tuple[str, ...]
@@ -304,14 +317,15 @@ class ClusterEvidence:
     counts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     series: Mapping[str, Samples] = field(default_factory=dict)
-    """All values that were read, by metric."""
+    """All CloudWatch values that were read, by metric and HSM."""
     has_uncounted_key: bool = False
     """Whether the audit logs show a key that is newer than the counts, and was not listed."""
     host: str = ""
+    """The client host that answered; empty if none did."""
     has_other_hosts: bool = False
     """Whether the cluster has more than one client host."""
     skipped_hosts: tuple[SkippedHost, ...] = ()
-    """Those that were tried before `host`; all of them if none could be used."""
+    """The client hosts that were tried before `host`; all of them if none could be used."""
     asked_wrong_host: bool = False
     """Whether the operator named a host that does not serve the cluster, which is no problem of the cluster."""
     is_unserved: bool = False
@@ -321,12 +335,16 @@ class ClusterEvidence:
     configured: tuple[str, ...] | None = None
     """The addresses that the configuration of the client host names."""
     connected: int | None = None
+    """The number of HSMs that the client host is connected to."""
     users: tuple[HsmUser, ...] | None = None
     anchors: tuple[Anchor, ...] | None = None
+    """The trust anchors for mutual TLS."""
     client_certificate: tuple[str, str] | None = None
     """The path and the PEM of the certificate that cloudhsm-cli presents on the host."""
     values: QuorumValues | None = None
+    """The quorum values: how many approvals each kind of operation needs."""
     tokens: Sequence[QuorumToken] = ()
+    """The quorum tokens, which are requests for approval and not PKCS#11 tokens."""
     as_user: str = ""
     """The first crypto user that logged in."""
     other_users: tuple[str, ...] = ()
@@ -340,28 +358,28 @@ class ClusterEvidence:
     stored_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
     """Where the passwords of those users are stored, and when hsmctl last changed them."""
     enforcement: str = ""
-    """none, cluster, or another word of the service; empty without a login."""
+    """Whether mutual TLS is enforced: `none`, `cluster`, or another word of cloudhsm-cli. Empty without a login."""
     keys: tuple[ReportedKey, ...] | None = None
     refused_listings: Mapping[str, KeyUnavailable] = field(default_factory=dict)
     """By crypto user, the error of a listing that the key availability check has refused as a whole."""
     unavailable_keys: tuple[ReportedKey, ...] = ()
-    """The keys that have caused this, as far as they are known."""
+    """The keys that caused those refusals, as far as they are known."""
     total: int | None = None
-    """The number of keys that these users can see, as the service reports it."""
+    """The number of keys that cloudhsm-cli announced. If it exceeds `len(keys)`, the listing is incomplete."""
     failures: Mapping[EvidenceLevel, str] = field(default_factory=dict)
     """Why a level of evidence could not be read."""
     hints: Mapping[EvidenceLevel, str] = field(default_factory=dict)
-    """What the errors behind these failures advise."""
+    """The next step that the error behind each failure suggests."""
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
     """The audit log of each HSM; read only if it can show which HSM causes a finding."""
     doubtful_logs: frozenset[str] = frozenset()
     """The HSMs whose logs may lack entries about the findings."""
     log_shortcoming: str = ""
-    """Why the logs may not show a new key, to follow "the audit logs"."""
+    """Why the logs may not show a new key. It completes "the audit logs …", as in "are late"."""
     listed_at: tuple[datetime, ...] = ()
     """When earlier checks listed the same missing keys, apart from new ones."""
     ages: Mapping[str, KeyAge] = field(default_factory=dict)
-    """Of the missing keys, by reference."""
+    """What is known about the age of each missing key, by key reference."""
 
     @property
     def as_users(self) -> tuple[str, ...]:
@@ -372,7 +390,7 @@ class ClusterEvidence:
 
     @property
     def whole_logs(self) -> Mapping[str, Sequence[AuditEntry]]:
-        """Return the logs in which the absence of an entry means something."""
+        """The audit logs that have no known gaps, so that the absence of an entry means something."""
         return {
             hsm_id: log for hsm_id, log in self.logs.items() if hsm_id not in self.doubtful_logs and not any(gaps(log))
         }
@@ -392,7 +410,11 @@ class ClusterEvidence:
 
     @property
     def needs_no_login(self) -> bool:
-        """Whether nobody listed keys because those of every crypto user may be counted, as those of KMS are."""
+        """Whether no keys were listed and none have to be.
+
+        That is so if every crypto user is `kmsuser` or in `count_only_users`, whose keys may be compared by count
+        alone.
+        """
         if self.keys is not None or EvidenceLevel.LOGIN in self.failures:
             return False
         return bool(self.unlisted) and all(other.accepted for other in self.unlisted)
@@ -404,7 +426,7 @@ class ClusterEvidence:
 
     @property
     def known_keys(self) -> tuple[ReportedKey, ...]:
-        """Return the keys that were listed, and those that have kept a listing from being made."""
+        """The keys that were listed, and those because of which a listing was refused."""
         return (*(self.keys or ()), *self.unavailable_keys)
 
     @property
@@ -413,7 +435,7 @@ class ClusterEvidence:
         return tuple(key for key in self.known_keys if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
 
     def is_new(self, key: ReportedKey) -> bool:
-        """Return whether a missing key is young, and no check has reported it."""
+        """Return whether a missing key counts as being copied: it is young, and was not reported as a problem."""
         return self.is_young(key) and not self.ages[key.reference].was_reported
 
     def is_young(self, key: ReportedKey) -> bool:
@@ -440,12 +462,18 @@ class ClusterEvidence:
 
     @property
     def reaches_all(self) -> bool:
-        """Return whether the client host is connected to all members. It says only to how many, not to which."""
+        """Whether the client host is connected to all ACTIVE and DEGRADED HSMs.
+
+        Only their number is known, and not which HSMs they are.
+        """
         return (self.connected or 0) >= max(1, self.members)
 
     @property
     def sees_every_hsm(self) -> bool:
-        """Return whether the client host is connected to exactly the HSMs that have counts, and none comes or goes."""
+        """Whether the client host and the counts cover the same HSMs, so that both can be compared.
+
+        The host must be connected to all ACTIVE HSMs, and no HSM may be joining, leaving, degraded or unhealthy.
+        """
         return self.connected == len(self.active) and not (self.moving or self.degraded or self.unhealthy)
 
     @property
@@ -458,5 +486,5 @@ class ClusterEvidence:
     @property
     def unlisted_owners(self) -> tuple[str, ...]:
         """Return the users who can own keys and did not log in."""
-        others = (user for user in self.users or () if user.name not in map(str.lower, self.as_users))
-        return tuple(user.name for user in others if user.may_own_keys)
+        unlisted_users = (user for user in self.users or () if user.name not in map(str.lower, self.as_users))
+        return tuple(user.name for user in unlisted_users if user.may_own_keys)

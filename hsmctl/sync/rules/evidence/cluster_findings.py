@@ -1,4 +1,13 @@
-"""Everything that is wrong with a real cluster, or could not be seen, according to its evidence."""
+"""Derives all findings of a sync check from a real cluster's evidence.
+
+`ClusterEvidence` holds what was read, in three levels: `control` (CloudWatch's counts), `host` (cloudhsm-cli on a
+client host) and `login` (the keys of crypto users). This file reports connections, logins, unhealthy HSMs, missing
+counts, quorum values and mutual TLS, and adds the findings about keys, users and counts from the files beside it.
+`judge` makes the verdict of them.
+
+The severity DRIFT means that something is wrong, UNSEEN that it could not be checked, and NOTE that it is only worth
+knowing. One cause is reported once: a failed login of a locked user appears only as the finding about that user.
+"""
 
 from __future__ import annotations
 
@@ -34,39 +43,43 @@ from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
 
 _FEWEST_APPROVERS = 3
-"""The smallest quorum, and one spare."""
-_UNREAD = {
+"""The approvers that a quorum needs: two for the smallest quorum, and one spare."""
+_FAILURE_HEADLINES = {
     EvidenceLevel.CONTROL: "The counts of the HSMs were not read",
     EvidenceLevel.HOST: "The check through the client host is incomplete",
     EvidenceLevel.LOGIN: "Not all keys were checked",
 }
+"""The start of the headline for each level of evidence that could not be read."""
 
 
 def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Iterator[CoverageFinding]:
-    """Return one finding for each cause, in the checks' order. Counts that a key or user explains are its evidence."""
+    """Yield one finding for each cause.
+
+    A difference in the counts that a missing key or user explains gets no finding of its own; it is evidence in theirs.
+    """
     locator = KeyLocator(evidence, key_counts)
-    yield from _connections(evidence)
-    yield from _logins(evidence)
-    yield from _sick_hsms(evidence)
-    yield from _silent_counts(evidence)
+    yield from _connection_findings(evidence)
+    yield from _login_findings(evidence)
+    yield from _unhealthy_hsm_findings(evidence)
+    yield from _missing_count_findings(evidence)
     if user_counts := user_count_finding(evidence):
         yield user_counts
     yield from user_findings(evidence)
     if evidence.users is not None and evidence.values:
-        yield from _quorum(evidence, evidence.users, evidence.values)
-    yield from _mtls(evidence)
+        yield from _quorum_findings(evidence, evidence.users, evidence.values)
+    yield from _mtls_findings(evidence)
     yield from key_findings(evidence, locator)
     if unexplained_counts := key_count_finding(evidence, key_counts, locator):
         yield unexplained_counts
 
 
-def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _login_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """Report the crypto users who could not log in, unless the finding about the user says why."""
-    troubled = {user.name for user in evidence.users or () if user.troubles}
+    users_with_problems = {user.name for user in evidence.users or () if user.troubles}
     level = EvidenceLevel.LOGIN
-    cluster = evidence.cluster_id
+    cluster_id = evidence.cluster_id
     for user, error in evidence.failed_logins.items():
-        if user in troubled:
+        if user in users_with_problems:
             continue
         finding = CoverageFinding(
             EvidenceKind.CONNECTION,
@@ -78,19 +91,19 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             effect="Its keys were not checked.",
         )
         if isinstance(error, PinRefused | LoginBlocked):
-            stored = evidence.stored_passwords.get(user, StoredPassword(user=user))
-            repair = password_step(stored)
-            if isinstance(error, SourceBlocked) and not (stored.moved_to or repair.command):
+            stored_password = evidence.stored_passwords.get(user, StoredPassword(user=user))
+            repair = password_step(stored_password)
+            if isinstance(error, SourceBlocked) and not (stored_password.moved_to or repair.command):
                 repair = replace(repair, says="Its source is blocked for the team: " + error.hint)
-            elif stored.change is None:
+            elif stored_password.change is None:
                 repair = replace(repair, title="Ask the user's owner for the current password")
             steps = (
                 repair,
-                NextStep(StepAction.CHECK, "Check again", "", Command("sync check", cluster=cluster)),
+                NextStep(StepAction.CHECK, "Check again", "", Command("sync check", cluster=cluster_id)),
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"
-            effect = f"{finding.effect} {stored.history}"
-            if not stored.moved_to:
+            effect = f"{finding.effect} {stored_password.history}"
+            if not stored_password.moved_to:
                 effect += " If the configured one is current, it differs between HSMs; see hsmctl help troubleshooting."
             finding = replace(finding, headline=headline, effect=effect, steps=steps, listed_by=user)
         else:
@@ -99,7 +112,10 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 
 
 def _connection_repair(evidence: ClusterEvidence) -> str:
-    """Return the command for a client host that misses healthy HSMs; empty if it does not."""
+    """Return the command for a client host that is not connected to all healthy HSMs; else empty.
+
+    If the host's configuration has wrong addresses, the command corrects them. Otherwise it probes the network.
+    """
     if evidence.connected is None or evidence.connected >= evidence.members - len(evidence.unhealthy):
         return ""
     if evidence.configured is not None and address_problems(evidence.host, evidence.hsms, evidence.configured):
@@ -108,16 +124,17 @@ def _connection_repair(evidence: ClusterEvidence) -> str:
 
 
 def _hint_steps(hint: str) -> tuple[NextStep, ...]:
+    """Turn the hint of an error into a next step; no step if the hint is empty."""
     fix = Fix.of_hint(hint)
     return (NextStep(StepAction.REPAIR, "", fix.says, fix.command),) if fix else ()
 
 
-def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """Report the levels of evidence that failed, and the HSMs that the client host does not see."""
+def _connection_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """Report the levels of evidence that failed, a host that misses HSMs, and HSMs that join or leave."""
     kind = EvidenceKind.CONNECTION
     connected = evidence.connected
-    active = len(evidence.active)
-    if not active:
+    active_count = len(evidence.active)
+    if not active_count:
         says = "it has no ACTIVE HSM"
         yield CoverageFinding(
             kind,
@@ -134,14 +151,14 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         explained_errors += evidence.refused_listings.values()
     for level, why in evidence.failures.items():
         if why not in map(str, explained_errors):
-            headline = f"{_UNREAD[level]}: {why}"
+            headline = f"{_FAILURE_HEADLINES[level]}: {why}"
             finding = CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
             if repair and level is EvidenceLevel.LOGIN:  # keys cannot be listed through a single HSM
                 yield replace(finding, repair=repair)
             else:
                 yield replace(finding, steps=_hint_steps(evidence.hints.get(level, "")))
     if repair:
-        states = "ACTIVE" if evidence.members == active else "ACTIVE or DEGRADED"
+        states = "ACTIVE" if evidence.members == active_count else "ACTIVE or DEGRADED"
         says = f"connected to {connected} of {evidence.members} {states} HSMs; its report covers only those"
         yield CoverageFinding(kind, evidence.host, says, EvidenceSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
     for hsm_id in evidence.moving:
@@ -149,8 +166,8 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.NOTE, EvidenceLevel.CONTROL)
 
 
-def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """Report the HSMs that AWS calls unhealthy or DEGRADED. No client is the cause of what they do not answer."""
+def _unhealthy_hsm_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """Report the HSMs that AWS calls unhealthy or DEGRADED, so that no client is blamed for their silence."""
     kind = EvidenceKind.HSM
     level = EvidenceLevel.CONTROL
     for hsm_id in evidence.unhealthy:
@@ -160,38 +177,54 @@ def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
         yield CoverageFinding(kind, hsm_id, "AWS reports it as DEGRADED", EvidenceSeverity.NOTE, level)
 
 
-def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """Report HSMs without a count, unless a host that is connected to all HSMs reports what it would show."""
-    reported = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
+def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+    """Report the HSMs for which CloudWatch has no recent count of keys or users.
+
+    No count is needed if a client host that is connected to all HSMs has listed those keys or users.
+    """
+    is_listed = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
     for metric in evidence.counts:
-        silent = _silent_hsms(evidence, metric)
-        if silent and not (evidence.reaches_all and reported.get(metric)):
-            says = _not_published(silent)
-            headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(silent)}"
+        hsm_ids = _hsms_without_count(evidence, metric)
+        if hsm_ids and not (evidence.reaches_all and is_listed.get(metric)):
+            says = _not_published_sentence(hsm_ids)
+            headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(hsm_ids)}"
             severity = EvidenceSeverity.UNSEEN
             level = EvidenceLevel.CONTROL
             yield CoverageFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
 
 
-def _silent_hsms(evidence: ClusterEvidence, metric: str) -> list[str]:
+def _hsms_without_count(evidence: ClusterEvidence, metric: str) -> list[str]:
+    """Return the ACTIVE HSMs without a recent value of the metric, apart from unhealthy ones."""
     return sorted({*evidence.active} - {*evidence.counts.get(metric, ()), *evidence.unhealthy})
 
 
-def _not_published(hsm_ids: Sequence[str]) -> str:
+def _not_published_sentence(hsm_ids: Sequence[str]) -> str:
     return f"{', '.join(hsm_ids)} did not publish the metric recently"
 
 
 def explain_new_hsms(finding: CoverageFinding, evidence: ClusterEvidence, new_ids: set[str]) -> CoverageFinding:
-    """Return the finding with its reason, if only HSMs that have just joined lack a count. They remain unseen."""
-    silent_ids = _silent_hsms(evidence, finding.name)
-    if finding.says != _not_published(silent_ids) or not new_ids.issuperset(silent_ids):
+    """Reword a finding about missing counts if all its HSMs have just joined; its severity stays.
+
+    Any other finding is returned unchanged.
+
+    Args:
+        new_ids: The HSMs that were ordered so recently that they need not have metrics yet.
+    """
+    silent_ids = _hsms_without_count(evidence, finding.name)
+    if finding.says != _not_published_sentence(silent_ids) or not new_ids.issuperset(silent_ids):
         return finding
     headline = f"{', '.join(silent_ids)} just joined; counts are not known yet"
     return replace(finding, headline=headline, effect="This is expected in the first half hour.")
 
 
-def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:
-    """Report quorum values that differ between HSMs, and fewer approvers than the largest value plus one."""
+def _quorum_findings(
+    evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues
+) -> Iterator[CoverageFinding]:
+    """Report quorum values that differ between HSMs, and too few approvers.
+
+    The largest quorum needs one spare approver. For a quorum of 2, three approvers pass, two give a note, and one is an
+    error.
+    """
     kind = EvidenceKind.QUORUM
     level = EvidenceLevel.HOST
     for service in disputed(values):
@@ -228,7 +261,7 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
         )
 
 
-def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _mtls_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     """Report mTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks."""
     kind = EvidenceKind.ANCHOR
     enforcement = evidence.enforcement

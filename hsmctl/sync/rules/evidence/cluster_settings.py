@@ -1,7 +1,8 @@
-"""The comparison of two clusters besides keys: settings, CA, users, quorum values, trust anchors, mTLS.
+"""Compares two clusters in everything but keys, for `sync diff`: settings, CA, users, quorum and mutual TLS.
 
-AWS reports the cluster and its certificate, a client host the rest. If one side could not be read, the result is
-unknown, neither equal nor different.
+`settings_of` turns one cluster into values as text, by kind and name, and `compare_settings` pairs those of the two
+sides. AWS reports the cluster and its certificate, and cloudhsm-cli on a client host the rest. If one side could not be
+read, the result is unknown: neither equal nor different.
 """
 
 from __future__ import annotations
@@ -38,12 +39,12 @@ ClusterSettings = Mapping[SettingKind, Mapping[str, str] | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ComparedSetting:
-    """One value of both sides."""
+    """One setting, user or policy with its value on both clusters."""
 
     kind: SettingKind
     name: str
     first: str | None
-    """None if it could not be read; ABSENT if there is no such thing."""
+    """The first cluster's value; None if it could not be read, and ABSENT if there is no such thing."""
     second: str | None
     grade: Grade = Grade.REPORTED
 
@@ -56,13 +57,14 @@ class ComparedSetting:
 
 
 def compare_settings(first: ClusterSettings, second: ClusterSettings) -> tuple[ComparedSetting, ...]:
-    """Compare two clusters value by value. A kind that could not be read on one side gives one unknown value."""
-    return tuple(fact for kind in SettingKind for fact in _facts(kind, first.get(kind), second.get(kind)))
+    """Compare two clusters value by value. Values of a kind that one side could not read are unknown."""
+    return tuple(setting for kind in SettingKind for setting in _compare_kind(kind, first.get(kind), second.get(kind)))
 
 
-def _facts(
+def _compare_kind(
     kind: SettingKind, first: Mapping[str, str] | None, second: Mapping[str, str] | None
 ) -> Iterator[ComparedSetting]:
+    """Yield each value of one kind. If a side is unread and no name is known, yield one unknown value, `all`."""
     names = {**(first or {}), **(second or {})}
     if not names and (first is None or second is None):
         yield ComparedSetting(kind=kind, name="all", first=_value(first, "all"), second=_value(second, "all"))
@@ -77,7 +79,7 @@ def _value(values: Mapping[str, str] | None, name: str) -> str | None:
 
 
 def settings_of(cluster: Cluster, evidence: ClusterEvidence) -> ClusterSettings:
-    """The values of a cluster from AWS, and from a client host as far as it answered."""
+    """Return a cluster's values: from AWS's description, and from the client host's `evidence` as far as it goes."""
     retention = ABSENT
     if cluster.backup_retention_days is not None:
         retention = f"{cluster.backup_retention_days} days"
@@ -94,9 +96,9 @@ def settings_of(cluster: Cluster, evidence: ClusterEvidence) -> ClusterSettings:
     }
     settings[SettingKind.CA] = {"certificate": certificate}
     if evidence.users is not None:
-        settings[SettingKind.USER] = {user.name: _user(user) for user in evidence.users}
+        settings[SettingKind.USER] = {user.name: _describe_user(user) for user in evidence.users}
     if evidence.values is not None:
-        settings[SettingKind.QUORUM] = {name: _approvals(value) for name, value in evidence.values.items()}
+        settings[SettingKind.QUORUM] = {name: _describe_quorum_value(value) for name, value in evidence.values.items()}
     if evidence.anchors is not None:
         settings[SettingKind.ANCHOR] = {fingerprint(anchor.certificate): anchor.coverage for anchor in evidence.anchors}
     if evidence.enforcement:
@@ -105,7 +107,7 @@ def settings_of(cluster: Cluster, evidence: ClusterEvidence) -> ClusterSettings:
 
 
 def fingerprint(certificate: str) -> str:
-    """The first 16 hex digits of a PEM certificate's SHA-256; of the text itself if it is not a certificate."""
+    """Return the first 16 hex digits of a PEM certificate's SHA-256; of the text if it is not a certificate."""
     try:
         data = ssl.PEM_cert_to_DER_cert(certificate.strip())
     except ValueError:
@@ -113,13 +115,13 @@ def fingerprint(certificate: str) -> str:
     return f"sha256:{hashlib.sha256(data).hexdigest()[:16]}"
 
 
-def _user(user: HsmUser) -> str:
-    """The role, MFA status and approver status of a user."""
+def _describe_user(user: HsmUser) -> str:
+    """Describe a user's role, MFA status and approver status in one string."""
     registrations = {"MFA required": user.mfa, "approver": user.quorum}
     return ", ".join([user.role, *(f"{name} {word}" for name, word in registrations.items() if word)])
 
 
-def _approvals(value: int | None) -> str:
+def _describe_quorum_value(value: int | None) -> str:
     if value is None:
         return "inconsistent"
     return str(value)

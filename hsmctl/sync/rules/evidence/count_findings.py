@@ -1,4 +1,12 @@
-"""Counts that differ between HSMs by more than the listed keys and users explain. They are a hint and not a proof."""
+"""Reports key and user counts that differ between HSMs by more than the listed keys and users explain.
+
+CloudWatch publishes each HSM's counts once a minute. They are the only sign of a missing key whose owner hsmctl cannot
+log in as, but they are a hint and not a proof. A gap is how far an HSM's count is behind the highest: with 500, 500 and
+498 keys, the third HSM has a gap of 2.
+
+A gap that has lasted 15 minutes fails the check (DRIFT). A shorter one is a NOTE, because a copy may be in progress. If
+CloudWatch has less than 15 minutes of counts, the check is incomplete (UNSEEN).
+"""
 
 from __future__ import annotations
 
@@ -27,42 +35,50 @@ from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.user_findings import explains_user_counts
 
 COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
+"""What each metric counts, as it is called in messages."""
 
 
 def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator: KeyLocator) -> CoverageFinding | None:
-    """The gaps that last; else those of the latest counts, if they are larger than what is usual on this cluster."""
+    """Return a finding about key counts that the listed keys do not explain; None if there is none.
+
+    Lasting gaps come first. A gap in only the latest counts must exceed both the number of missing keys and the gaps
+    that are usual on this cluster.
+
+    Args:
+        locator: Matches the missing keys with the counts, and so knows which gaps they explain.
+    """
     gaps = {hsm_id: gap for hsm_id, gap in history.trend.lasting.items() if not locator.explains(gap)}
     if _is_too_early(evidence, gaps):
-        return _undecided(evidence, KEY_METRIC, gaps)
+        return _undecided_gap_finding(evidence, KEY_METRIC, gaps)
     if gaps:
-        return _lasting(evidence, KEY_METRIC, history, gaps)
-    explained = max(len(evidence.missing_keys), history.trend.smallest - 1)
-    if max(history.latest_gaps.values(), default=0) > explained:
-        return _passing(evidence, KEY_METRIC, history)
+        return _lasting_gap_finding(evidence, KEY_METRIC, history, gaps)
+    explained_size = max(len(evidence.missing_keys), history.trend.smallest - 1)
+    if max(history.latest_gaps.values(), default=0) > explained_size:
+        return _recent_gap_finding(evidence, KEY_METRIC, history)
     return None
 
 
 def user_count_finding(evidence: ClusterEvidence) -> CoverageFinding | None:
-    """The same for users."""
+    """Return a finding about user counts that the listed users do not explain; None if there is none."""
     if explains_user_counts(evidence):
         return None
     history = CountHistory(evidence, USER_METRIC)
     if _is_too_early(evidence, history.trend.lasting):
-        return _undecided(evidence, USER_METRIC, history.trend.lasting)
+        return _undecided_gap_finding(evidence, USER_METRIC, history.trend.lasting)
     if history.trend.lasting:
-        return _lasting(evidence, USER_METRIC, history, history.trend.lasting)
+        return _lasting_gap_finding(evidence, USER_METRIC, history, history.trend.lasting)
     if history.latest_gaps:
-        return _passing(evidence, USER_METRIC, history)
+        return _recent_gap_finding(evidence, USER_METRIC, history)
     return None
 
 
 def _is_too_early(evidence: ClusterEvidence, gaps: Mapping[str, LastingGap]) -> bool:
-    """Whether there are gaps, but too few minutes of counts to show that they last."""
+    """Return whether there are gaps, but too few minutes of counts to show that they last."""
     return bool(gaps) and evidence.copies_take_time and all(gap.is_young for gap in gaps.values())
 
 
-def _undecided(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, LastingGap]) -> CoverageFinding:
-    finding = _finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.UNSEEN)
+def _undecided_gap_finding(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, LastingGap]) -> CoverageFinding:
+    finding = _base_finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.UNSEEN)
     return replace(
         finding,
         headline=f"{finding.headline}; CloudWatch has less than 15 minutes of counts, so a copy may be in progress",
@@ -72,7 +88,7 @@ def _undecided(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, Lastin
     )
 
 
-def _lasting(
+def _lasting_gap_finding(
     evidence: ClusterEvidence, metric: str, history: CountHistory, gaps: Mapping[str, LastingGap]
 ) -> CoverageFinding:
     sizes = {hsm_id: gap.size for hsm_id, gap in sorted(gaps.items())}
@@ -81,15 +97,15 @@ def _lasting(
     else:
         says = "; ".join(f"{hsm_id} stays about {size:,} behind" for hsm_id, size in sizes.items())
     return replace(
-        _finding(evidence, metric, says, EvidenceSeverity.DRIFT),
+        _base_finding(evidence, metric, says, EvidenceSeverity.DRIFT),
         cause=LASTING_GAP,
         hsms=tuple(sizes),
         since=min(gap.since for gap in gaps.values()),
     )
 
 
-def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> CoverageFinding:
-    finding = _finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.NOTE)
+def _recent_gap_finding(evidence: ClusterEvidence, metric: str, history: CountHistory) -> CoverageFinding:
+    finding = _base_finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.NOTE)
     last_minute = history.last_minute()
     return replace(
         finding,
@@ -102,7 +118,8 @@ def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> C
     )
 
 
-def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: EvidenceSeverity) -> CoverageFinding:
+def _base_finding(evidence: ClusterEvidence, metric: str, says: str, severity: EvidenceSeverity) -> CoverageFinding:
+    """Return what all findings about counts have in common; `says` describes the counts."""
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
     steps: tuple[NextStep, ...] = ()
     if listing is None:

@@ -1,4 +1,10 @@
-"""The last hour of one metric, reduced to the gaps that mean something on a quiet or a busy cluster."""
+"""Finds out which HSMs are behind in CloudWatch's recent counts of keys or users.
+
+A gap is how far an HSM's count is below the highest: with 500, 500 and 498 keys, the third HSM has a gap of 2. On a
+quiet cluster one minute's gaps are meaningful. On a busy cluster, whose counts change all the time, new keys cause gaps
+that come and go, so only those that persist count. The rules use the gaps to name the HSM that lacks a key or user, and
+to report losses that no listing shows.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +16,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvid
 
 
 class CountHistory:
-    """The counts of keys or users of the ACTIVE HSMs. For users, an HSM with more free slots is behind."""
+    """The counts of one metric on the ACTIVE HSMs, minute by minute.
+
+    The metric for users is the number of free slots. It is negated, so that a lower count always means "behind".
+    `trend` has the gaps that have lasted, and the smallest loss that these counts would show.
+    """
 
     def __init__(self, evidence: ClusterEvidence, metric: str) -> None:
         self._evidence = evidence
@@ -19,7 +29,7 @@ class CountHistory:
         counts = by_minute(evidence.series.get(metric, {}), evidence.active)
         if metric == USER_METRIC:
             self._latest = {hsm_id: -slots for hsm_id, slots in self._latest.items()}
-            counts = {hsm_id: {at: -slots for at, slots in values.items()} for hsm_id, values in counts.items()}
+            counts = {hsm_id: {minute: -slots for minute, slots in values.items()} for hsm_id, values in counts.items()}
         self.trend = gap_trend(counts, evidence.at)
         self._counts = {hsm_id: counts[hsm_id] for hsm_id in counts if hsm_id in self._latest}
         self._minutes = common_minutes(self._counts)
@@ -27,10 +37,13 @@ class CountHistory:
 
     @property
     def latest_gaps(self) -> dict[str, int]:
-        """The HSMs that are behind in the latest counts; without a common minute, behind their neighbors."""
+        """The gap of each HSM that is behind in the latest counts.
+
+        If the HSMs have no recent minute in common, their values from neighboring minutes are compared instead.
+        """
         if not self._latest:
             return {}
-        if self._has_series and not self._is_recent:
+        if self._has_series and not self._has_recent_common_minute:
             now = self._evidence.at
             if now is None or not self._counts or not all(self._counts.values()):
                 return {}
@@ -38,41 +51,49 @@ class CountHistory:
         return {hsm_id: gap for hsm_id, gap in behind(self._latest).items() if gap}
 
     @property
-    def _is_recent(self) -> bool:
+    def _has_recent_common_minute(self) -> bool:
+        """Whether the HSMs have counts for a common minute within the last 15 minutes."""
         now = self._evidence.at
         if not self._minutes or now is None:
             return False
-        at, _ = self._minutes[-1]
-        return now - at <= SETTLED
+        last_minute, _ = self._minutes[-1]
+        return now - last_minute <= SETTLED
 
     def last_minute(self) -> CountGaps | None:
-        """The gaps of the last minute that the HSMs with recent counts share."""
-        if self._is_recent:
+        """Return the gaps of the last minute for which the HSMs have counts in common; None if it is not recent."""
+        if self._has_recent_common_minute:
             return count_gaps(self._minutes)
         return None
 
     def settled(self) -> CountGaps | None:
-        """The gaps without those that come and go; None unless every HSM has a recent count."""
-        last = self.last_minute()
-        if last is None or last.counts.keys() != {*self._evidence.active}:
+        """Return the gaps without those that come and go; None unless every HSM has a recent count.
+
+        On a quiet cluster these are the gaps of the last minute. On a busy one, an HSM keeps its lasting gap, or else
+        its smallest gap of the last three minutes if that is larger than usual. For example, gaps of 3, 0 and 2 count
+        as 0.
+        """
+        last_gaps = self.last_minute()
+        if last_gaps is None or last_gaps.counts.keys() != {*self._evidence.active}:
             return None
         if self.is_quiet:
-            return last
+            return last_gaps
         last_minutes = self._minutes[-BUSY_MINUTES:]
         first_minute, _ = last_minutes[0]
-        gaps = dict.fromkeys(last.gaps, 0)
+        gaps = dict.fromkeys(last_gaps.gaps, 0)
         beginnings = []
         steady_times = []
         for hsm_id in gaps:
-            least = min(behind(counts)[hsm_id] for _, counts in last_minutes)
-            if lasting := self.trend.lasting.get(hsm_id):
-                gaps[hsm_id] = lasting.size
-                beginnings.append(lasting.since)
-                steady_times.append(lasting.steady_since)
-            elif least >= self.trend.smallest:
-                gaps[hsm_id] = least
+            smallest_gap = min(behind(counts)[hsm_id] for _, counts in last_minutes)
+            if lasting_gap := self.trend.lasting.get(hsm_id):
+                gaps[hsm_id] = lasting_gap.size
+                beginnings.append(lasting_gap.since)
+                steady_times.append(lasting_gap.steady_since)
+            elif smallest_gap >= self.trend.smallest:
+                gaps[hsm_id] = smallest_gap
                 beginnings.append(first_minute)
                 steady_times.append(first_minute)
-        since = max(beginnings, default=last.at)
-        # That a count fell says nothing where keys are deleted all the time, so the counts before are left out.
-        return replace(last, gaps=gaps, since=since, steady_since=max(steady_times, default=last.at), before=None)
+        since = max(beginnings, default=last_gaps.at)
+        # `before` is dropped: a falling count means nothing on a cluster where keys are deleted all the time.
+        return replace(
+            last_gaps, gaps=gaps, since=since, steady_since=max(steady_times, default=last_gaps.at), before=None
+        )

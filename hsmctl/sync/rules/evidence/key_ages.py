@@ -1,6 +1,10 @@
-"""How old a key is. AWS reports no age, and audit logs arrive minutes late, so each check notes what it has listed.
+"""Works out how old a key is that some HSM lacks, to tell a new key that is being copied from a lost one.
 
-A key that the last listing lacked was made after it. One that it showed on every HSM is no longer being copied.
+AWS reports no age, and audit logs arrive minutes late. So each check stores digests of the keys that it listed, in the
+`details` of its observation, and the next check finds them in the cluster's `Memory` of observations.
+
+For example, a check at 10:00 lists the key A on every HSM and does not list B. At 10:05 both are missing on one HSM. B
+was created after 10:00, so AWS may still be copying it. A had been everywhere, so it cannot be a copy in progress.
 """
 
 from __future__ import annotations
@@ -22,29 +26,33 @@ from hsmctl.sync.rules.evidence.key_events import logged_keys
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.sightings import KeyIndex, seen_key
 
-_INVENTORY = "inventory"
-_LISTING = "listing"
-"""The details of an observation: the listed keys, and when the same keys were listed as missing."""
-_BETWEEN_LISTINGS = timedelta(minutes=5)
-_LISTINGS = 13
-"""The times of an hour of listings are kept, as far back as counts are read."""
+_KEY_DIGESTS_DETAIL = "inventory"
+"""The name of the detail that stores the digests of all listed keys."""
+_MISSING_TIMES_DETAIL = "listing"
+"""The name of the detail that stores when checks found the same set of keys missing."""
+_MIN_TIME_BETWEEN_LISTINGS = timedelta(minutes=5)
+"""The shortest distance between two of those stored times."""
+_MAX_LISTING_TIMES = 13
+"""How many times are kept: an hour's worth, which is as far back as counts are read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredKeyDigests:
-    """Stores the token keys that one check listed on all HSMs, each by its digest."""
+    """The token keys that one check listed while it was connected to all HSMs, each as a short digest."""
 
     at: datetime
     """When the check began."""
     users: frozenset[str]
+    """The crypto users who listed the keys."""
     hsms: frozenset[str]
+    """The HSMs that were ACTIVE then."""
     complete: frozenset[str]
     """The keys that all of these HSMs have or had."""
     others: Mapping[str, datetime | None]
     """The other keys, with the time after which they were made, if it is known."""
 
     def tells_age_of(self, key: ReportedKey, now: datetime) -> bool:
-        """Return whether it has the key, or is so recent that a key which it lacks is new."""
+        """Return whether this listing has the key, or is so recent that a key which it lacks must be new."""
         digest = _digest(key)
         return digest in self.complete or digest in self.others or now - self.at < SETTLED
 
@@ -64,58 +72,67 @@ class StoredKeyDigests:
     def from_details(cls, details: object) -> StoredKeyDigests | None:
         """Return the listing that was stored; None if the details are no listing."""
         match details:
-            case {"at": str(at), "users": [*users], "hsms": [*hsms], "complete": str(complete), "others": dict(others)}:
+            case {
+                "at": str(listed_time),
+                "users": [*users],
+                "hsms": [*hsms],
+                "complete": str(complete),
+                "others": dict(other_keys),
+            }:
                 return cls(
-                    at=datetime.fromisoformat(at),
+                    at=datetime.fromisoformat(listed_time),
                     users=frozenset(users),
                     hsms=frozenset(hsms),
                     complete=frozenset(complete.split()),
-                    others={digest: time and datetime.fromisoformat(time) for digest, time in others.items()},
+                    others={digest: time and datetime.fromisoformat(time) for digest, time in other_keys.items()},
                 )
         return None
 
 
 def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests | None:
-    """Return what a check has listed; None if it can have missed keys of its users."""
+    """Return the digests of the keys that a check has listed; None if it may have missed keys of its users.
+
+    An incomplete listing must not be stored: the next check would take the keys that it missed for new ones.
+    """
     if evidence.keys is None or EvidenceLevel.HOST in evidence.failures:
         return None
     if (evidence.total or 0) > len(evidence.keys):
         return None
     if (evidence.connected or 0) < len(evidence.active) + len(evidence.degraded):
         return None
-    complete = set()
-    others = {}
+    complete_keys = set()
+    other_keys = {}
     for key in evidence.keys:
         age = evidence.ages.get(key.reference, KeyAge())
         if key.coverage == FULL or age.was_everywhere:
-            complete.add(_digest(key))
+            complete_keys.add(_digest(key))
         elif key.token:
-            others[_digest(key)] = age.made_after
+            other_keys[_digest(key)] = age.made_after
     return StoredKeyDigests(
         at=began,
         users=frozenset(evidence.as_users),
         hsms=frozenset(evidence.active),
-        complete=frozenset(complete),
-        others=others,
+        complete=frozenset(complete_keys),
+        others=other_keys,
     )
 
 
 def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -> dict[str, object]:
-    """Return what the next check needs of this one to tell how old a key is, and for how long it has been missing."""
+    """Return the details to store, from which the next check tells a key's age and how long it has been missing."""
     if evidence.keys is None:
         return {}
     times = evidence.listed_at
-    if evidence.overdue_keys and (not times or now - times[-1] >= _BETWEEN_LISTINGS):
-        times = (*times, now)[-_LISTINGS:]
-    details = {_LISTING: encoded({"keys": _missing_digest(evidence), "times": times})}
+    if evidence.overdue_keys and (not times or now - times[-1] >= _MIN_TIME_BETWEEN_LISTINGS):
+        times = (*times, now)[-_MAX_LISTING_TIMES:]
+    details = {_MISSING_TIMES_DETAIL: encoded({"keys": _missing_digest(evidence), "times": times})}
     if listing := key_digests(evidence, began):
-        details[_INVENTORY] = listing.to_details()
+        details[_KEY_DIGESTS_DETAIL] = listing.to_details()
     return details
 
 
 def listed_at(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]:
-    """Return when earlier checks listed exactly these missing keys, with no other result in between."""
-    match _last_details(memory, _LISTING, evidence):
+    """Return the times at which earlier checks found exactly these keys missing, with no other result between."""
+    match _last_details(memory, _MISSING_TIMES_DETAIL, evidence):
         case {"keys": digest, "times": [*times]} if digest == _missing_digest(evidence):
             return tuple(map(datetime.fromisoformat, times))
     return ()
@@ -124,20 +141,26 @@ def listed_at(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]
 def key_ages(
     evidence: ClusterEvidence, memory: Memory, logs: Mapping[str, Sequence[AuditEntry]]
 ) -> Mapping[str, KeyAge]:
-    """Return the age of each key that is not on every HSM, by reference. A log need not be whole to show a creation."""
-    earlier = last_key_digests(evidence, memory)
-    ages = {key.reference: _by_listing(key, evidence, earlier) for key in evidence.missing_keys}
+    """Return the age of each key that is not on every HSM, by key reference.
+
+    The previous listing, the audit logs and the open problems all contribute. A log with gaps is still used, because it
+    can show a creation.
+    """
+    previous_listing = last_key_digests(evidence, memory)
+    ages = {key.reference: _age_from_previous_listing(key, evidence, previous_listing) for key in evidence.missing_keys}
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
-    logged = logged_keys(evidence.missing_keys, logs, made_after)
+    log_by_reference = logged_keys(evidence.missing_keys, logs, made_after)
     findings = (problem.finding for problem in unclosed(memory.observations))
     findings_by_key = {finding.key: finding for finding in findings if finding.key and not finding.is_new}
-    reported = KeyIndex(findings_by_key)
+    reported_index = KeyIndex(findings_by_key)
     for key in evidence.missing_keys:
-        made_at = logged[key.reference].created_at
-        reported_keys = reported.same_as(seen_key(key))
+        made_at = log_by_reference[key.reference].created_at
+        reported_keys = reported_index.same_as(seen_key(key))
         was_reported = bool(reported_keys)
         is_overdue = any(_has_lasted(findings_by_key[reported_key], evidence.at) for reported_key in reported_keys)
-        if was_reported and earlier and _digest(key) in earlier.complete:  # also if an HSM has joined since
+        if (
+            was_reported and previous_listing and _digest(key) in previous_listing.complete
+        ):  # also if an HSM has joined since
             ages[key.reference] = KeyAge(was_everywhere=True)
         ages[key.reference] = replace(
             ages[key.reference], made_at=made_at, was_reported=was_reported, is_overdue=is_overdue
@@ -147,41 +170,49 @@ def key_ages(
 
 def last_key_digests(evidence: ClusterEvidence, memory: Memory) -> StoredKeyDigests | None:
     """Return the keys that the previous check listed, if that is known."""
-    return StoredKeyDigests.from_details(_last_details(memory, _INVENTORY, evidence))
+    return StoredKeyDigests.from_details(_last_details(memory, _KEY_DIGESTS_DETAIL, evidence))
 
 
 def _has_lasted(finding: Finding, now: datetime | None) -> bool:
+    """Return whether a stored finding has existed for 15 minutes or more."""
     stored = from_details(finding.details)
     return bool(now and stored and stored.since and now - stored.since >= SETTLED)
 
 
 def _last_details(memory: Memory, name: str, evidence: ClusterEvidence) -> object:
-    """Return the details of the newest listing, if possible by the same users: a colleague may check as others."""
-    looks = [look for look in reversed(memory.observations) if name in look.details]
-    subjects = set(map(keys_of, evidence.as_users))
-    by_same_users = [look for look in looks if subjects <= look.scope.subjects]
-    return next((look.details[name] for look in by_same_users or looks), None)
+    """Return the detail `name` of the newest observation that has it; None if there is none.
+
+    An observation that covers the same crypto users is preferred, because a colleague may check as other users.
+    """
+    observations = [observation for observation in reversed(memory.observations) if name in observation.details]
+    wanted_subjects = set(map(keys_of, evidence.as_users))
+    by_same_users = [observation for observation in observations if wanted_subjects <= observation.scope.subjects]
+    return next((observation.details[name] for observation in by_same_users or observations), None)
 
 
 def _missing_digest(evidence: ClusterEvidence) -> str:
+    """Return a digest of the overdue keys, the HSMs and the users, to recognize the same result later."""
     names = (*sorted(key.reference for key in evidence.overdue_keys), *sorted(evidence.active), *evidence.as_users)
     return hashlib.sha256(" ".join(names).encode(errors="replace")).hexdigest()
 
 
-def _by_listing(key: ReportedKey, evidence: ClusterEvidence, earlier: StoredKeyDigests | None) -> KeyAge:
-    if earlier is None or (key in evidence.unavailable_keys and not key.check_value):  # its digest is unknown
+def _age_from_previous_listing(
+    key: ReportedKey, evidence: ClusterEvidence, previous_listing: StoredKeyDigests | None
+) -> KeyAge:
+    """Return what the previous listing alone tells about a key's age."""
+    if previous_listing is None or (key in evidence.unavailable_keys and not key.check_value):  # its digest is unknown
         return KeyAge()
     digest = _digest(key)
-    if digest in earlier.complete:
-        return KeyAge(was_everywhere=earlier.hsms >= {*evidence.active})
-    if digest in earlier.others:
-        return KeyAge(made_after=earlier.others[digest])
+    if digest in previous_listing.complete:
+        return KeyAge(was_everywhere=previous_listing.hsms >= {*evidence.active})
+    if digest in previous_listing.others:
+        return KeyAge(made_after=previous_listing.others[digest])
     user = evidence.listed_by.get(key.reference, evidence.as_user)
-    if user not in earlier.users or user in key.shared:  # an old key may just have been shared
+    if user not in previous_listing.users or user in key.shared:  # an old key may just have been shared
         return KeyAge()
-    return KeyAge(made_after=earlier.at)
+    return KeyAge(made_after=previous_listing.at)
 
 
 def _digest(key: ReportedKey) -> str:
-    """Identify a key by a digest. References are used again, so the check value is part of it."""
+    """Return a short digest that identifies a key. It includes the check value, because references are reused."""
     return hashlib.sha256(f"{key.reference} {key.check_value}".encode(errors="replace")).hexdigest()[:12]

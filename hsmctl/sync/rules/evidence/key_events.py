@@ -1,4 +1,11 @@
-"""What the audit logs show about single keys. A log's handle is the key reference in decimal, and is used again."""
+"""Replays the HSMs' audit logs to find out where a key was created, copied and deleted.
+
+The sync check uses this to tell a key's age, and which HSM lacks it. Each HSM has its own log. One HSM logs the
+creation of a key (`CREATES`), the others log receiving a copy (`INSERT`), and each logs its deletion (`TOMBSTONE`).
+
+A log names a key by its handle, which is cloudhsm-cli's key reference as a number: `0x1a` is 26. Handles are reused
+after a deletion, so only the entries since the latest creation are about the present key.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +26,16 @@ _Events = Sequence[tuple[str, AuditEntry]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoggedKey:
-    """What the audit logs show about one key since its handle was last given to a key."""
+    """What the audit logs show about one key since its handle was last assigned."""
 
     created: tuple[str, AuditEntry] | None = None
+    """The HSM that logged the creation, and that entry; None if the logs do not show it."""
     holders: frozenset[str] = frozenset()
+    """The HSMs whose last entry about the key is its creation or a copy."""
     deleted: Mapping[str, datetime] = field(default_factory=dict)
+    """The HSMs whose last entry about the key is its deletion, with the time."""
     failed: frozenset[str] = frozenset()
-    """The HSMs on which a copy failed."""
+    """The HSMs on which a copy failed, and which are not among the holders."""
 
     @property
     def created_at(self) -> datetime | None:
@@ -39,17 +49,23 @@ class LoggedKey:
 def logged_keys(
     keys: Sequence[ReportedKey], logs: Mapping[str, Sequence[AuditEntry]], made_after: Mapping[str, datetime]
 ) -> Mapping[str, LoggedKey]:
-    """Return each key's log by reference. Entries before `made_after` are about an earlier key with that reference."""
+    """Return what the logs show about each key, by key reference.
+
+    Args:
+        logs: The entries of each HSM, by HSM id.
+        made_after: By key reference, a time at which the key did not exist yet. Older entries are about an earlier key
+            with the same handle, and are ignored.
+    """
     # These are token keys, so one whose copy failed must not be taken for a session key when its session ends.
-    about_keys = {hsm_id: [entry for entry in log if entry.handles] for hsm_id, log in logs.items()}
-    events_by_handle = _events(without_session_keys(about_keys))
-    logged = {}
+    entries_about_keys = {hsm_id: [entry for entry in log if entry.handles] for hsm_id, log in logs.items()}
+    events_by_handle = _events(without_session_keys(entries_about_keys))
+    log_by_reference = {}
     for key in keys:
         events = events_by_handle.get(handle_of(key.reference), ())
         if earliest := made_after.get(key.reference):
             events = [(hsm_id, entry) for hsm_id, entry in events if entry.at >= earliest - CLOCK_DIFFERENCE]
-        logged[key.reference] = _replay_events(events)
-    return logged
+        log_by_reference[key.reference] = _replay_events(events)
+    return log_by_reference
 
 
 def without_session_keys(logs: Mapping[str, Sequence[AuditEntry]]) -> dict[str, list[AuditEntry]]:
@@ -62,7 +78,10 @@ def without_session_keys(logs: Mapping[str, Sequence[AuditEntry]]) -> dict[str, 
 
 
 def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[ReportedKey], before: datetime) -> bool:
-    """Return whether a token key from before this time still exists, and is none of these. `logs` has every HSM."""
+    """Return whether the logs show a token key that was created by `before`, still exists, and is not in `keys`.
+
+    `logs` must have an item for every HSM.
+    """
     handles: set[int] = set()
     for entry in _token_key_changes(logs):
         if entry.opcode == TOMBSTONE:
@@ -73,7 +92,11 @@ def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[Re
 
 
 def _token_key_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> list[AuditEntry]:
-    """Return the entries that show a token key to come or go, oldest first. On several HSMs, its copy shows it."""
+    """Return the entries that show a token key being added or deleted, oldest first.
+
+    With several HSMs only a copy counts as an addition, because a creation may be that of a session key, which is never
+    copied.
+    """
     opcodes = {*COPIES, TOMBSTONE}
     if len(logs) == 1:
         opcodes |= CREATES
@@ -93,8 +116,8 @@ def handle_of(reference: str) -> int:
 def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
     """Return the creations, copies and deletions, by handle."""
     events: dict[int, list[tuple[str, AuditEntry]]] = {}
-    wanted = {*CREATES, INSERT, TOMBSTONE}
-    entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted]
+    wanted_opcodes = {*CREATES, INSERT, TOMBSTONE}
+    entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted_opcodes]
     for hsm_id, entry in sorted(entries, key=_in_time_order):
         for handle in entry.handles:
             events.setdefault(handle, []).append((hsm_id, entry))
@@ -107,6 +130,7 @@ def _in_time_order(event: tuple[str, AuditEntry]) -> tuple[datetime, int]:
 
 
 def _replay_events(events: _Events) -> LoggedKey:
+    """Follow the entries about one handle in time order; a creation discards everything before it."""
     created = None
     last_entries = dict[str, AuditEntry]()
     failed = set[str]()

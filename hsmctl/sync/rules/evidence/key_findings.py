@@ -1,4 +1,12 @@
-"""One finding for each key that is missing or different on an HSM, with its evidence and its repairs."""
+"""Makes a finding for each key of a real cluster that is missing or different on an HSM.
+
+cloudhsm-cli marks a key's coverage, an attribute or a sharing as `inconsistent`, but does not say on which HSM. For a
+missing key, the `KeyLocator` infers the HSM from CloudWatch's counts and the audit logs. This file words the result
+with no more certainty than it has, and adds the evidence (`Clue`s) and the possible repairs.
+
+A missing key that is younger than 15 minutes is only a NOTE, because AWS is probably still copying it. Otherwise it is
+DRIFT, which fails the check. A key is half deleted if some HSMs logged its deletion and others still have it.
+"""
 
 from __future__ import annotations
 
@@ -29,37 +37,38 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
 
 NO_SUSPECT = "the evidence does not show which one lacks it"
-_MATERIAL = frozenset(
+"""The words for a missing key whose HSM is unknown. They are replaced if an earlier check named one."""
+_KEY_VALUE_ATTRIBUTES = frozenset(
     {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
 )
 """Attributes of the key value. If they differ, HSMs hold different keys under one reference."""
 _USES = ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
-_HALVES = {"private-key", "public-key"}
+_PAIR_CLASSES = {"private-key", "public-key"}
 _CLI = "cloudhsm-cli"
-_KEEP = "Do not delete or recreate the key. A new key has a different value."
+_KEEP_KEY_CAUTION = "Do not delete or recreate the key. A new key has a different value."
 
 
 def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[CoverageFinding]:
     """Yield the findings about keys. The halves of a key pair that have the same problem are one finding."""
-    missing = {key.reference for key in evidence.missing_keys}
+    missing_references = {key.reference for key in evidence.missing_keys}
     groups: dict[tuple[str, str], list[tuple[ReportedKey, CoverageFinding]]] = {}
     for key in evidence.known_keys:
         finding: CoverageFinding | None
-        if key.reference in missing:
-            finding = _missing(key, locator.locate(key), evidence)
+        if key.reference in missing_references:
+            finding = _missing_key_finding(key, locator.locate(key), evidence)
         else:
-            finding = _present(key, evidence)
+            finding = _present_key_finding(key, evidence)
         if finding:
             groups.setdefault((finding.name, finding.headline), []).append((key, finding))
     for group in groups.values():
         findings = [finding for _, finding in group]
-        if len(group) == 2 and {key.object_class for key, _ in group} == _HALVES:
-            yield _pair(*findings)
+        if len(group) == 2 and {key.object_class for key, _ in group} == _PAIR_CLASSES:
+            yield _merge_pair(*findings)
         else:
             yield from findings
 
 
-def _pair(first: CoverageFinding, second: CoverageFinding) -> CoverageFinding:
+def _merge_pair(first: CoverageFinding, second: CoverageFinding) -> CoverageFinding:
     return replace(
         first,
         headline=first.headline.replace("Key", "Key pair", 1),
@@ -94,14 +103,15 @@ def _base_finding(
     )
 
 
-def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
+def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
+    """Return the finding about a key that is not on every HSM, worded by its age and by how well it is located."""
     age = evidence.ages.get(key.reference, KeyAge())
-    if evidence.is_new(key) and location.cause == MISSING and not _differing_value(key):
-        return _being_copied(key, age, location, evidence)
+    if evidence.is_new(key) and location.cause == MISSING and not _differing_value_attributes(key):
+        return _new_key_finding(key, age, location, evidence)
     half_deleted = location.cause == HALF_DELETED
     says = _where_missing(location)
-    if material := _differing_value(key):
-        says += f", and its {material} differs"
+    if differing_values := _differing_value_attributes(key):
+        says += f", and its {differing_values} differs"
     if age.was_everywhere and not location.hsms:
         says += "; a check with --via each-hsm can show where"
     may_be_new = location.cause == MISSING and not (age.was_everywhere or age.made_at or age.is_overdue)
@@ -110,12 +120,12 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
         if evidence.log_shortcoming:
             says += f" (its age is unknown because the audit logs {evidence.log_shortcoming})"
     severity = EvidenceSeverity.DRIFT
-    if evidence.is_young(key) and location.cause == MISSING and not material:
-        # It was reported before the audit log showed its age. That makes it unknown, never OK.
+    if evidence.is_young(key) and location.cause == MISSING and not differing_values:
+        # It was reported as missing before the audit log showed its age, so it counts as unknown, never as OK.
         severity = EvidenceSeverity.UNSEEN
         says = "is still not on every HSM, but it is new and AWS may be copying it"
     finding = _base_finding(key, evidence, says, severity)
-    caution = _KEEP
+    caution = _KEEP_KEY_CAUTION
     if half_deleted:
         caution = "Ask who deleted the key before you delete the remaining copies."
     return replace(
@@ -123,18 +133,23 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
         cause=location.cause,
         hsms=location.hsms,
         candidates=location.candidates,
-        holders=() if material else location.holders,
+        holders=() if differing_values else location.holders,
         certainty=location.certainty,
         since=location.since,
         effect="Operations with the key can fail, and removing an HSM can destroy its last copy.",
         made_after=age.earliest,
-        clues=(_listing_clue(key, age, evidence), *location.clues, _conclusion(location, evidence)),
+        clues=(_listing_clue(key, age, evidence), *location.clues, _conclusion_clue(location, evidence)),
         caution=caution,
     )
 
 
-def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
-    """Report a key that is being copied. Counts and logs are older than it, so they name no HSM that lacks it."""
+def _new_key_finding(
+    key: ReportedKey, age: KeyAge, location: KeyLocation, evidence: ClusterEvidence
+) -> CoverageFinding:
+    """Return the note about a new key that is being copied.
+
+    Counts and logs lag behind such a key, so the HSMs that they point to are only candidates.
+    """
     says = "is new and not yet on every HSM; it is probably being copied"
     candidates = tuple(sorted({*location.hsms, *location.candidates}))
     clues = [_listing_clue(key, age, evidence)]
@@ -155,10 +170,13 @@ def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence
 
 
 def _listing_clue(key: ReportedKey, age: KeyAge, evidence: ClusterEvidence) -> Clue:
-    reached = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
-    says = f'Its cluster-coverage is "{key.coverage}". {reached}'
+    """Return what cloudhsm-cli itself reported, which is the first piece of a missing key's evidence."""
+    connection_sentence = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
+    says = f'Its cluster-coverage is "{key.coverage}". {connection_sentence}'
     if key in evidence.unavailable_keys:
-        says = f"The key availability check refused the whole listing, so more keys may be affected. {reached}"
+        says = (
+            f"The key availability check refused the whole listing, so more keys may be affected. {connection_sentence}"
+        )
     if age.was_everywhere:
         says += " An earlier check listed it on every HSM."
     return Clue("The key is not on every HSM", says, _CLI)
@@ -181,13 +199,16 @@ def _where_missing(location: KeyLocation) -> str:
     return f"is not on every HSM ({NO_SUSPECT})"
 
 
-def _conclusion(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
+def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
+    """Return the last piece of evidence: which HSM lacks the key, or why that is not certain."""
     source = "inferred"
-    others = ""
+    candidates_note = ""
     if location.candidates:
-        others = f" {some_hsms(location.candidates)} may lack it too."
+        candidates_note = f" {some_hsms(location.candidates)} may lack it too."
     if location.certainty is Certainty.CERTAIN:
-        says = f"The gap in the key counts has been steady for 15 minutes and has no other explanation.{others}"
+        says = (
+            f"The gap in the key counts has been steady for 15 minutes and has no other explanation.{candidates_note}"
+        )
         return Clue(f"The key is missing on {some_hsms(location.hsms)}", says, source)
     if not evidence.sees_every_hsm:
         why = "An HSM is joining, leaving, degraded or not connected."
@@ -200,34 +221,44 @@ def _conclusion(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
     title = "The affected HSM is unknown"
     if location.hsms:
         title = f"The key is probably missing on {some_hsms(location.hsms)}"
-    return Clue(title, f"AWS does not report which HSM lacks a key. {why}{others}", source)
+    return Clue(title, f"AWS does not report which HSM lacks a key. {why}{candidates_note}", source)
 
 
-def _present(key: ReportedKey, evidence: ClusterEvidence) -> CoverageFinding | None:
-    """Return the finding about a key that no HSM is known to lack. Counts and logs cannot locate these differences."""
-    if material := _differing_value(key):
+def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> CoverageFinding | None:
+    """Return the finding about a key that no HSM is known to lack; None if the key is consistent.
+
+    Its value, attributes or sharing may still differ. Counts and logs cannot show on which HSM.
+    """
+    if differing_values := _differing_value_attributes(key):
         finding = _base_finding(
-            key, evidence, f"has a different key value on at least one HSM ({material})", EvidenceSeverity.DRIFT
+            key, evidence, f"has a different key value on at least one HSM ({differing_values})", EvidenceSeverity.DRIFT
         )
         return replace(
             finding,
             cause="different",
             effect="Results depend on the HSM that answers: what one encrypts or signs, another may reject.",
-            clues=(Clue("The HSMs hold different values", f'Its {material} is "{INCONSISTENT}".', _CLI),),
+            clues=(Clue("The HSMs hold different values", f'Its {differing_values} is "{INCONSISTENT}".', _CLI),),
             caution="Do not delete the key or remove an HSM. Data may depend on either value.",
         )
     missing_users = {user.name for user in evidence.users or () if user.coverage not in (FULL, UNKNOWN)}
-    uneven = [name for name, word in {**key.owners, **key.shared}.items() if word not in (FULL, SESSION)]
-    users = [name for name in uneven if name not in missing_users]  # for the others, the user is the problem
+    inconsistent_users = [
+        name for name, coverage in {**key.owners, **key.shared}.items() if coverage not in (FULL, SESSION)
+    ]
+    users = [name for name in inconsistent_users if name not in missing_users]  # a missing user has its own finding
     if users or key.differing:
-        return _repairable(key, users, evidence)
+        return _repairable_key_finding(key, users, evidence)
     if key.coverage == UNKNOWN:
         return _base_finding(key, evidence, "was listed without its coverage", EvidenceSeverity.UNSEEN)
     return None
 
 
-def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidence) -> CoverageFinding:
-    what = ", ".join([*key.differing, *(f"access of {name}" for name in users)])
+def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidence) -> CoverageFinding:
+    """Return the finding about differing attributes or sharing, with a repair for each value to choose from.
+
+    Args:
+        users: The users whose access to the key differs between HSMs.
+    """
+    differences = ", ".join([*key.differing, *(f"access of {name}" for name in users)])
     if users:
         severity = EvidenceSeverity.DRIFT
         cause = "sharing"
@@ -235,18 +266,18 @@ def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidenc
         severity = EvidenceSeverity.ATTRIBUTES
         cause = "attributes"
     finding = replace(
-        _base_finding(key, evidence, f"differs between HSMs in: {what}", severity),
+        _base_finding(key, evidence, f"differs between HSMs in: {differences}", severity),
         cause=cause,
         effect="An operation with the key can succeed on one HSM and be refused on another.",
-        clues=(Clue("The HSMs disagree", f'"{INCONSISTENT}": {what}. Counts cannot show on which HSM.', _CLI),),
+        clues=(Clue("The HSMs disagree", f'"{INCONSISTENT}": {differences}. Counts cannot show on which HSM.', _CLI),),
     )
     repairs = []
     says = "On every HSM, if that is the intended value; it sets a hold first."
-    as_owner = {}
+    owner_option = {}
     if key.owner and (key.owner != evidence.as_user or evidence.failed_logins):
-        as_owner = {"--crypto-user": key.owner}
+        owner_option = {"--crypto-user": key.owner}
     for title, option in _repair_choices(key, users):
-        command = Command("sync repair", key.reference, cluster=evidence.cluster_id, options=option | as_owner)
+        command = Command("sync repair", key.reference, cluster=evidence.cluster_id, options=option | owner_option)
         repairs.append(NextStep(StepAction.REPAIR, title, says, command))
     if not repairs:
         return finding
@@ -264,5 +295,6 @@ def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[st
             yield f"Stop sharing it with {user}", {"--unshare": user}
 
 
-def _differing_value(key: ReportedKey) -> str:
-    return ", ".join(name for name in key.differing if name in _MATERIAL)
+def _differing_value_attributes(key: ReportedKey) -> str:
+    """Return the names of the differing attributes that belong to the key's value; empty if there are none."""
+    return ", ".join(name for name in key.differing if name in _KEY_VALUE_ATTRIBUTES)

@@ -1,4 +1,14 @@
-"""A check by a cluster's own evidence as an observation. Counts are not stored, because `status` reads them itself."""
+"""Converts the report on a real cluster into an `Observation`, the form in which a check is stored.
+
+`status` and the guards of a removal derive the open problems from these observations. An observation has three parts.
+Its scope is the subjects that the check saw completely; a subject is one part of the cluster, such as the users or the
+keys of one crypto user. Its findings are what was wrong. Its sightings say what became of earlier problems: in order,
+absent or deleted.
+
+The scope must be exact, because a stored problem can be closed by a check that covers its subject. For example, a check
+that could not log in as `billing` must leave that user's missing key open. CloudWatch's counts are not stored, because
+`status` reads them itself.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +53,9 @@ from hsmctl.sync.rules.unlisted_owners import UNLISTED_OWNERS
 from hsmctl.token.rules.key import ObjectClass
 
 MOST_DETAILED = 100
-"""The most keys of one look whose evidence and steps are stored."""
+"""For how many keys of one check the evidence and steps are stored. Further keys are stored without them."""
 FAILED_PROOF = "failed proof"
-"""The cause of a difference that only the use of the key shows."""
+"""The cause of a difference that shows only when the key is used, as in `sync check --deep`."""
 
 
 def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now: datetime) -> Observation:
@@ -77,7 +87,11 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
 
 
 def as_sync_check(observation: Observation, report: CoverageReport) -> Observation:
-    """Return the observation with the check's verdict, and with what kept it from reading a level that it tried."""
+    """Return the observation with what only a full sync check stores: its verdict, and why it was incomplete.
+
+    Each level of evidence that the check tried becomes a `CHECK` subject, and what went wrong at that level is stored
+    under it. So a later check that reads the level closes those findings.
+    """
     evidence = report.evidence
     levels = {EvidenceLevel.CONTROL, *evidence.failures}
     if evidence.users is not None:
@@ -96,7 +110,7 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     details = dict(observation.details)
     if evidence.keys is not None and evidence.unlisted_owners:
         details[UNLISTED_OWNERS] = list(evidence.unlisted_owners)
-    gaps = [
+    check_failures = [
         stored_finding(finding, Subject(Topic.CHECK, finding.source))
         for finding in report.problems
         if finding.source in levels
@@ -107,7 +121,7 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     return replace(
         observation,
         scope=replace(observation.scope, subjects=observation.scope.subjects | subjects),
-        findings=(*observation.findings, *gaps[:MOST_DETAILED]),
+        findings=(*observation.findings, *check_failures[:MOST_DETAILED]),
         verdict=report.verdict,
         says=report.summary,
         unlisted_users=unlisted_users,
@@ -136,22 +150,27 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
     subjects.update(Subject(Topic.LOGIN, user.lower()) for user in evidence.as_users)
     # No later login could clear a refusal of the password that KMS manages.
     subjects.update(
-        Subject(Topic.LOGIN, other.user) for other in evidence.unlisted if other.reason is UnlistedReason.KMS
+        Subject(Topic.LOGIN, unlisted_user.user)
+        for unlisted_user in evidence.unlisted
+        if unlisted_user.reason is UnlistedReason.KMS
     )
     if evidence.keys is not None and (evidence.total or 0) <= len(evidence.keys):
         subjects.update(map(keys_of, evidence.as_users))
         if EvidenceLevel.LOGIN not in evidence.failures:
             subjects.add(UNATTRIBUTED_KEYS)
-    unseen = (
+    unseen_findings = (
         finding
         for finding in report.findings
         if finding.severity is EvidenceSeverity.UNSEEN and finding.cause != MISSING
     )
-    return subjects.difference(map(subject_of, unseen))
+    return subjects.difference(map(subject_of, unseen_findings))
 
 
 def subject_of(finding: CoverageFinding) -> Subject | None:
-    """Return what a later look must see to judge a finding; None for what AWS reports."""
+    """Return the subject that a later check must cover to judge this finding.
+
+    Return None for what AWS itself reports, which is not stored as a problem of the cluster.
+    """
     if finding.source is EvidenceLevel.CONTROL:
         return None
     if finding.source is EvidenceLevel.HOST:
@@ -164,14 +183,21 @@ def subject_of(finding: CoverageFinding) -> Subject | None:
 
 
 def is_kept(finding: CoverageFinding) -> bool:
-    """Return whether a finding is a problem of its subject, and not only of the check."""
+    """Return whether a finding is stored as a problem of the cluster, and not only as a failure of this check.
+
+    Such problems are differences, missing or new keys, and refused passwords.
+    """
     is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
     is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
     return subject_of(finding) is not None and (is_wrong or is_refused_password or finding.cause in (COPYING, MISSING))
 
 
 def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool = True) -> Finding:
-    """Return a finding of a sync check as one of an observation."""
+    """Convert a finding of a sync check into the `Finding` that an observation stores.
+
+    Args:
+        detailed: Whether to store its evidence and steps too.
+    """
     return Finding(
         subject=subject,
         problem_id=" ".join((*subject, finding.kind, finding.name)),
@@ -187,8 +213,9 @@ def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool
 
 
 def _findings(report: CoverageReport) -> Iterator[Finding]:
+    """Yield the findings to store. A finding about a key pair is stored once for each half."""
     keys = {key.reference: key for key in report.evidence.known_keys}
-    key_findings = 0
+    key_finding_count = 0
     for finding in report.findings:
         subject = subject_of(finding)
         if subject is None or not is_kept(finding):
@@ -196,8 +223,8 @@ def _findings(report: CoverageReport) -> Iterator[Finding]:
         if subject.topic is not Topic.KEYS:
             yield stored_finding(finding, subject)
             continue
-        key_findings += 1
-        stored = stored_finding(finding, subject, detailed=key_findings <= MOST_DETAILED)
+        key_finding_count += 1
+        stored = stored_finding(finding, subject, detailed=key_finding_count <= MOST_DETAILED)
         if not finding.references:
             yield stored
         for reference in finding.references:
@@ -208,30 +235,42 @@ def _findings(report: CoverageReport) -> Iterator[Finding]:
 
 
 def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects: set[Subject]) -> dict[str, Sighting]:
+    """Return what the check saw of each open problem, by problem id; nothing unless it reached every HSM.
+
+    A key whose proof had failed is never marked as in order here, because a listing does not use the key.
+    """
     evidence = report.evidence
     if not problems or not evidence.reaches_all:
         return {}
-    troubled = {reference for finding in report.findings for reference in finding.references}
-    in_order = {seen_key(key): key.coverage == FULL and key.reference not in troubled for key in evidence.keys or ()}
+    references_with_findings = {reference for finding in report.findings for reference in finding.references}
+    is_consistent = {
+        seen_key(key): key.coverage == FULL and key.reference not in references_with_findings
+        for key in evidence.keys or ()
+    }
     if not evidence.sees_every_key:
         subjects = subjects - {UNATTRIBUTED_KEYS}
-    sightings = key_sightings(problems, in_order, subjects)
+    sightings = key_sightings(problems, is_consistent, subjects)
     for problem in problems:
         if problem.finding.problem_id == cut_off_id(evidence.host):
             sightings[problem.finding.problem_id] = Sighting.IN_ORDER
         if problem.finding.cause == FAILED_PROOF and sightings.get(problem.finding.problem_id) is Sighting.IN_ORDER:
             del sightings[problem.finding.problem_id]
     if Subject(Topic.USERS) in subjects:
-        sightings = sightings | dict(_user_sightings(evidence, problems)) | _in_order(sightings)
+        sightings = sightings | dict(_user_sightings(evidence, problems)) | _in_order_sightings(sightings)
     return sightings
 
 
-def _in_order(sightings: dict[str, Sighting]) -> dict[str, Sighting]:
+def _in_order_sightings(sightings: dict[str, Sighting]) -> dict[str, Sighting]:
     return {problem_id: sighting for problem_id, sighting in sightings.items() if sighting is Sighting.IN_ORDER}
 
 
 def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> Iterator[tuple[str, Sighting]]:
-    """Say what the list of users shows. Keys and password go with a user, unless it may have gone with an HSM."""
+    """Yield what the list of users shows about open problems, as pairs of problem id and sighting.
+
+    If a user is gone, the problems of its keys and password count as DELETED with it. A key is only ABSENT, so possibly
+    lost, if its owner may have vanished with an HSM: the user had a problem too, the HSMs have changed, or not all were
+    read.
+    """
     users = {user.name.lower(): user for user in evidence.users or ()}
     reported_users = {problem.finding.name for problem in problems if problem.finding.subject.topic is Topic.USERS}
     for problem in problems:
@@ -246,6 +285,6 @@ def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) 
                 continue
             hsms_then = {*problem.found_in.scope.hsms}
             hsms_changed = bool(evidence.moving) or hsms_then != {*evidence.member_ids}
-            saw_every_hsm = finding.subject in problem.found_in.scope.subjects  # else an unread one may have left
+            saw_every_hsm = finding.subject in problem.found_in.scope.subjects  # else an unread HSM may have left
             may_be_lost = finding.owner in reported_users or hsms_changed or not saw_every_hsm
             yield finding.problem_id, Sighting.ABSENT if finding.key and may_be_lost else Sighting.DELETED

@@ -1,4 +1,11 @@
-"""What it shows if the key availability check refuses a whole listing: a key is on only one of the connected HSMs."""
+"""Infers a missing key from a key listing that was refused.
+
+The Client SDK's key availability check refuses to use a key that is on fewer than two HSMs, and one such key can make a
+whole listing fail. If the client host is connected to two or more HSMs and none is failing or changing, the refusal
+itself shows that a key is on only one of them. That key is added to the evidence as `inconsistent`, so that the check
+reports "not in sync" and not just "incomplete". Its name comes from the error or from stored problems, and may stay
+unknown.
+"""
 
 from __future__ import annotations
 
@@ -13,22 +20,35 @@ from hsmctl.token.rules.key_availability import NEEDED_HSMS
 
 
 def with_unavailable_keys(evidence: ClusterEvidence, memory: Memory) -> ClusterEvidence:
-    """Add the keys that caused the refusals to the evidence. An HSM that comes, goes or fails can cause them too."""
+    """Return the evidence with the keys that caused its refused listings.
+
+    Add nothing while an HSM is joining, leaving, degraded or unhealthy, because that can cause refusals too.
+
+    Args:
+        memory: The cluster's stored observations, which may know the keys.
+    """
     if (evidence.connected or 0) < NEEDED_HSMS or evidence.moving or evidence.degraded or evidence.unhealthy:
         return evidence
     keys = []
     listed_by = dict(evidence.listed_by)
     for user, refusal in evidence.refused_listings.items():
-        for key in _causes(user, refusal.reference, memory):
+        for key in _keys_behind_refusal(user, refusal.reference, memory):
             if key.reference not in listed_by:
                 listed_by[key.reference] = user
-                keys.append(_as_missing(key))
+                keys.append(_to_inconsistent_key(key))
     return replace(evidence, unavailable_keys=tuple(keys), listed_by=listed_by)
 
 
-def _causes(user: str, reference: str, memory: Memory) -> list[SeenKey]:
-    """Return the keys that a reading found on one HSM, unless the refusal names another; a key may have no name."""
-    read_keys = []
+def _keys_behind_refusal(user: str, reference: str, memory: Memory) -> list[SeenKey]:
+    """Return the keys that probably caused the refusal of this user's listing.
+
+    These are the user's keys that an earlier `--via each-hsm` found on one HSM only, unless the error names another
+    key. Otherwise it is the key that the error names, or one without a name.
+
+    Args:
+        reference: The key reference in the error; empty if it has none.
+    """
+    single_copy_keys = []
     named_key = SeenKey(label="", reference=reference)
     for problem in unclosed(memory.observations):
         key = problem.finding.key
@@ -37,13 +57,14 @@ def _causes(user: str, reference: str, memory: Memory) -> list[SeenKey]:
         if key.reference == reference:
             named_key = key
         if problem.reading and len(problem.reading.holders) == 1 and problem.finding.subject == keys_of(user):
-            read_keys.append(key)
-    if read_keys and (not reference or named_key in read_keys):
-        return read_keys
+            single_copy_keys.append(key)
+    if single_copy_keys and (not reference or named_key in single_copy_keys):
+        return single_copy_keys
     return [named_key]
 
 
-def _as_missing(key: SeenKey) -> ReportedKey:
+def _to_inconsistent_key(key: SeenKey) -> ReportedKey:
+    """Return a stored key as cloudhsm-cli would list it if an HSM lacked it."""
     return ReportedKey(
         reference=key.reference,
         label=key.label,

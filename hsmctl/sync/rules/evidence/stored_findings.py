@@ -1,7 +1,11 @@
-"""How a finding is stored in the history and in a team's bucket.
+"""Converts a sync finding to and from the JSON values in which it is stored.
 
-The names here are a stored format. They stay when a field of the finding is renamed, and a field that is added must be
-read with a default.
+The values become the `details` of a stored problem, on this machine or in a team's S3 bucket. From them `status` shows
+the problem's evidence and steps without running a check. A clue is one piece of that evidence, and troubles are what is
+wrong with a user.
+
+The names here are a stored format, which older and newer releases share. They stay when a field of the finding is
+renamed, and a field that is added must be read with a default.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 
 _TROUBLES = {trouble.lower(): trouble for trouble in Trouble}
-"""They are stored in small letters, like every word of an enumeration."""
+"""Each `Trouble` by its stored form, which is in lower case like every value of an enumeration."""
 
 
 def to_details(finding: CoverageFinding) -> object:
@@ -76,19 +80,19 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             repair=stored_commands(details["repair"]),
             headline=details["headline"],
             cause=details["cause"],
-            troubles=_troubles(details),
+            troubles=_parse_troubles(details),
             hsms=tuple(details["hsms"]),
             candidates=tuple(details["candidates"]),
             certainty=Certainty(details["certainty"]),
-            since=_time(details["since"]),
+            since=_parse_time(details["since"]),
             effect=details["effect"],
             references=tuple(details["references"]),
             facts=tuple((name, value) for name, value in details["facts"]),
-            clues=tuple(_clue(clue) for clue in details["clues"]),
-            steps=tuple(_step(step, details["listed_by"]) for step in details["steps"]),
+            clues=tuple(_parse_clue(clue) for clue in details["clues"]),
+            steps=tuple(_parse_step(step, details["listed_by"]) for step in details["steps"]),
             caution=details["caution"],
             listed_by=details["listed_by"],
-            made_after=_time(details.get("made_after")),
+            made_after=_parse_time(details.get("made_after")),
             first_hsms=tuple(details.get("first_hsms", ())),
             named_before=tuple(details.get("named_before", ())),
         )
@@ -96,15 +100,16 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
         return None
 
 
-def _troubles(details: Mapping[str, Any]) -> tuple[str, ...]:
+def _parse_troubles(details: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return what is wrong with a user, also from details that have no such field yet."""
     if "troubles" in details:
         return tuple(_TROUBLES.get(words, words) for words in details["troubles"])
-    if details["kind"] == EvidenceKind.USER:  # 3b44661d stored the words only as `says`
+    if details["kind"] == EvidenceKind.USER:  # earlier releases stored the words only as `says`
         return tuple(str(details["says"]).split(", "))
     return ()
 
 
-def _time(text: str | None) -> datetime | None:
+def _parse_time(text: str | None) -> datetime | None:
     if not text:
         return None
     return datetime.fromisoformat(text)
@@ -114,7 +119,7 @@ def _clue_details(clue: Clue) -> dict[str, object]:
     return {"title": clue.title, "says": clue.says, "source": clue.source}
 
 
-def _clue(details: Mapping[str, str]) -> Clue:
+def _parse_clue(details: Mapping[str, str]) -> Clue:
     return Clue(title=details["title"], says=details["says"], source=details["source"])
 
 
@@ -122,8 +127,12 @@ def _step_details(step: NextStep) -> dict[str, object]:
     return {"action": step.action, "title": step.title, "says": step.says, "command": step.command, "done": step.done}
 
 
-def _step(details: Mapping[str, Any], user: str) -> NextStep:
-    if details["title"] == "Set the configured password on every HSM":  # up to ee147d6c; it can undo a rotation
+def _parse_step(details: Mapping[str, Any], user: str) -> NextStep:
+    """Return a stored step.
+
+    One step of earlier releases is replaced, because following it can undo a password rotation.
+    """
+    if details["title"] == "Set the configured password on every HSM":  # the outdated step
         return password_step(StoredPassword(user=user))
     return NextStep(
         action=StepAction(details["action"]),

@@ -1,4 +1,10 @@
-"""One finding for each user who is locked or differs between HSMs, with the HSM if counts or audit logs show it."""
+"""Makes a finding for each user of a real cluster who is locked or differs between HSMs.
+
+`user list` in cloudhsm-cli shows that a user's role, lock, MFA, quorum key or coverage (whether every HSM has the user)
+is inconsistent; these are the user's `troubles`. It does not say on which HSM. That is inferred where possible: an HSM
+that lacks a user has one more free user slot in CloudWatch, and an HSM that locked a user has logged five failed
+logins. Each finding carries this evidence as `Clue`s, and the commands that repair it.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +32,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 
-_ATTEMPTS = 5
+_LOGINS_UNTIL_LOCK = 5
 """Failed logins that lock a user (user guide, cloudhsm_cli-login)."""
-_WORDS = {
+_TROUBLE_PHRASES = {
     Trouble.ROLE: "has different roles on the HSMs",
     Trouble.COVERAGE: "is missing on at least one HSM",
     Trouble.LOCKED: "is locked",
@@ -40,35 +46,35 @@ _WORDS = {
 
 
 def user_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """The findings about users."""
-    troubled = [user for user in evidence.users or () if user.troubles]
-    if not troubled:
+    """Yield a finding for each user that is locked, inconsistent or incompletely listed."""
+    users_with_problems = [user for user in evidence.users or () if user.troubles]
+    if not users_with_problems:
         return
-    changes = missed(evidence.whole_logs)
-    for user in troubled:
-        yield _finding(user, evidence, [change for change in changes if change.user.lower() == user.name])
+    missed_changes = missed(evidence.whole_logs)
+    for user in users_with_problems:
+        yield _user_finding(user, evidence, [change for change in missed_changes if change.user.lower() == user.name])
 
 
 def explains_user_counts(evidence: ClusterEvidence) -> bool:
-    """Whether the listed users are enough to explain every difference in the counts."""
+    """Return whether the users listed as missing somewhere are enough to explain the differing counts."""
     free_slots = evidence.counts.get(USER_METRIC, {}).values()
-    return max(free_slots, default=0) - min(free_slots, default=0) <= _missing_users(evidence)
+    return max(free_slots, default=0) - min(free_slots, default=0) <= _count_missing_users(evidence)
 
 
 def missed_clue(change: MissedChange) -> Clue:
-    """A change that one HSM did not log. It is a hint only: log entries can get lost."""
+    """Describe a change that one HSM did not log while others did. It is only a hint: entries can get lost."""
     says = f"{change.hsm_id} did not log: {change.what}, {minute(change.at)} ({change.others} did)."
     return Clue("An HSM missed a change", says, "audit log")
 
 
-def _missing_users(evidence: ClusterEvidence) -> int:
+def _count_missing_users(evidence: ClusterEvidence) -> int:
     return sum(Trouble.COVERAGE in user.troubles for user in evidence.users or ())
 
 
-def _finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]) -> CoverageFinding:
+def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]) -> CoverageFinding:
     troubles = user.troubles
-    hsms, since, clues = _located(user, evidence, changes)
-    says = " and ".join(_WORDS[trouble] for trouble in troubles)
+    hsms, since, clues = _locate_problem(user, evidence, changes)
+    says = " and ".join(_TROUBLE_PHRASES[trouble] for trouble in troubles)
     certainty = Certainty.UNKNOWN
     if hsms:
         certainty = Certainty.PROBABLE
@@ -91,7 +97,7 @@ def _finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedC
     )
     if troubles == (Trouble.UNKNOWN,):
         return finding
-    steps = tuple(_repairs(user, evidence))
+    steps = tuple(_repair_steps(user, evidence))
     return replace(
         finding, severity=EvidenceSeverity.DRIFT, repair=steps[0].command, effect=_effect(user, evidence), steps=steps
     )
@@ -118,10 +124,13 @@ def _listing_clue(user: HsmUser, evidence: ClusterEvidence) -> Clue:
     return Clue(f"{evidence.host or 'The client host'} lists the user", f"{says}.", "cloudhsm-cli")
 
 
-def _located(
+def _locate_problem(
     user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]
 ) -> tuple[tuple[str, ...], datetime | None, tuple[Clue, ...]]:
-    """The HSMs on which the user is missing or locked, since when, and how that is known."""
+    """Return the HSMs on which the user is missing or locked, since when, and the evidence for that.
+
+    No HSM is returned if the counts and logs cannot tell.
+    """
     clues = tuple(map(missed_clue, changes))
     since = changes[-1].at if changes else None
     if Trouble.COVERAGE in user.troubles:
@@ -132,28 +141,35 @@ def _located(
         return hsms, since, (Clue("The HSMs have different numbers of users", says, "CloudWatch"), *clues)
     if {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}.isdisjoint(user.troubles):
         return (), since, clues
-    locks = _locks(user, evidence.whole_logs)
+    locks = _lock_times(user, evidence.whole_logs)
     if not locks:
         return (), since, clues
     hsms = ()
     if Trouble.LOCKED_SOMEWHERE in user.troubles and len(locks) < len(evidence.active):
         hsms = tuple(sorted(locks))
-    says = f"{some_hsms(sorted(locks))} logged {_ATTEMPTS} failed logins in a row."
+    says = f"{some_hsms(sorted(locks))} logged {_LOGINS_UNTIL_LOCK} failed logins in a row."
     return hsms, min(locks.values()), (Clue("Logins failed", says, "audit log"), *clues)
 
 
 def _hsms_without_users(evidence: ClusterEvidence) -> tuple[str, ...]:
-    """The HSMs that have one more free slot for each user who is missing somewhere; none if the counts cannot tell."""
+    """Return the HSMs that lack all missing users, judged by free slots; none if the counts cannot tell.
+
+    For example, with one missing user and 1000, 1000 and 1001 free slots, the third HSM lacks it. With two missing
+    users and 1000, 1001 and 1001, it is unknown which HSM lacks which.
+    """
     free_slots = evidence.counts.get(USER_METRIC, {})
     every_hsm_counted = evidence.sees_every_hsm and free_slots.keys() >= {*evidence.active}
     if not every_hsm_counted or not explains_user_counts(evidence):
         return ()
-    slots_without_users = min(free_slots.values(), default=0) + _missing_users(evidence)
+    slots_without_users = min(free_slots.values(), default=0) + _count_missing_users(evidence)
     return tuple(sorted(hsm_id for hsm_id, slots in free_slots.items() if slots == slots_without_users))
 
 
 def _holders(user: HsmUser, evidence: ClusterEvidence) -> tuple[str, ...]:
-    """The HSMs with the fewest free slots, if recent counts show that they have every user."""
+    """Return the HSMs known to have a missing user: those with the fewest free slots in fresh counts.
+
+    Return none unless the counts also show which HSMs lack the user.
+    """
     if Trouble.COVERAGE not in user.troubles or Trouble.ROLE in user.troubles or not _hsms_without_users(evidence):
         return ()
     counts = CountHistory(evidence, USER_METRIC).last_minute()
@@ -162,8 +178,8 @@ def _holders(user: HsmUser, evidence: ClusterEvidence) -> tuple[str, ...]:
     return tuple(hsm_id for hsm_id, gap in counts.gaps.items() if not gap)
 
 
-def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[str, datetime]:
-    """When each HSM logged the failed login that locked the user, if no login or new password followed."""
+def _lock_times(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[str, datetime]:
+    """Return, by HSM, the time of the failed login that locked the user, unless a login or new password followed."""
     locks = {}
     for hsm_id, log in logs.items():
         failures: list[datetime] = []
@@ -171,9 +187,9 @@ def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
             if entry.user.lower() == user.name and entry.opcode in ("CN_LOGIN", "CN_CHANGE_PSWD"):
                 if entry.code == SUCCESS:
                     failures = []
-                elif len(failures) < _ATTEMPTS:
+                elif len(failures) < _LOGINS_UNTIL_LOCK:
                     failures.append(entry.at)
-        if len(failures) == _ATTEMPTS:
+        if len(failures) == _LOGINS_UNTIL_LOCK:
             locks[hsm_id] = failures[-1]
     return locks
 
@@ -185,7 +201,8 @@ def kms_user_repair(cluster_id: str) -> Command:
     )
 
 
-def _repairs(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
+def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
+    """Yield the commands that can repair the user. If there are several, the operator chooses one."""
     cluster_id = evidence.cluster_id
     name = user.name
     troubles = set(user.troubles)
@@ -196,7 +213,10 @@ def _repairs(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
         yield NextStep(StepAction.REPAIR, "Repair the user", "Only if the cluster has no key store.", repair)
     elif Trouble.ROLE in troubles:
         roles = [Role.CRYPTO_USER]
-        if name not in (*evidence.failed_logins, *map(str.lower, evidence.as_users)):  # the context's own have keys
+        if name not in (
+            *evidence.failed_logins,
+            *map(str.lower, evidence.as_users),
+        ):  # the context's users own keys
             roles.append(Role.ADMIN)
         for role in roles:
             says = "If that is its intended role; the user with the other role is deleted."
