@@ -1,1 +1,4 @@
-"""The rules for replicas, which are read directly and compared key by key: tokens and single HSMs."""
+"""The rules that compare replicas key by key. A replica is a token or a single HSM that can be read directly.
+
+Start with `comparison.py`, which builds the report from the rows of `compared_key.py`.
+"""

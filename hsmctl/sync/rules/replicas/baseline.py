@@ -1,7 +1,11 @@
-"""Baselines: the keys at an earlier time, to find keys that are now missing on every replica.
+"""Builds a baseline, the list of keys at one time, and finds what has changed since.
 
-Each crypto user of a cluster is compared by itself, so that the keys of one that cannot log in are not called missing.
-A key counts as changed only if its fingerprints can be compared and none of them is the same.
+If every HSM has lost the same key, the HSMs still agree; only `sync check --baseline` notices. The input is readings:
+the keys of each replica (an HSM or token), read as the replica's own crypto user and perhaps as further ones. A key is
+identified by class, id and label, and its value by fingerprints (`Material`), such as a check value.
+
+Each crypto user is compared separately, so that the keys of one who cannot log in are not called missing. A key counts
+as changed only if its old and new fingerprints can be compared and none of them is the same.
 """
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from hsmctl.token.rules.replica import Inventory, Reading, inventories_of
 Materials = frozenset[Material]
 """The fingerprints of one key on all replicas."""
 KeyValues = Mapping[Identity, Materials]
+"""The fingerprints of each key, by the key's identity."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,11 +30,11 @@ class Baseline:
 
     taken_at: datetime
     keys: KeyValues
-    """What each replica's own user saw."""
+    """The keys that each replica's own crypto user saw."""
     user: str = ""
     """The name of that user, if all replicas had the same; hsmctl 0.2.0 and earlier did not store it."""
     further_keys: Mapping[str, KeyValues] = field(default_factory=dict)
-    """What each further crypto user saw besides."""
+    """By further crypto user, the keys that no user before it saw."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +53,7 @@ class BaselineChanges:
     unread_users: tuple[str, ...] = ()
     """The users with keys in the baseline who could not list them now."""
     uncovered_users: tuple[str, ...] = ()
-    """The users who list keys of their own now, and of whom the baseline has nothing."""
+    """The users who now list keys of their own, and of whom the baseline has nothing."""
 
     @property
     def kept(self) -> bool:
@@ -57,29 +62,33 @@ class BaselineChanges:
 
 
 def baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
-    """Make a baseline of these readings."""
+    """Return a baseline of the token keys in these readings. Unreadable replicas are ignored."""
     inventories = inventories_of(readings)
     own_users = {inventory.users[0] for inventory in inventories}
     own_keys: list[Key] = []
     further_keys: dict[str, list[Key]] = {}
     for inventory in inventories:
-        (_, keys), *others = additions(inventory.by_user)
+        (_, keys), *further_additions = additions(inventory.by_user)
         own_keys += keys
-        for user, added_keys in others:
+        for user, added_keys in further_additions:
             further_keys.setdefault(user, []).extend(added_keys)
     return Baseline(
         taken_at=taken_at,
-        keys=_values(own_keys),
+        keys=_fingerprints_by_identity(own_keys),
         user=own_users.pop() if len(own_users) == 1 else "",
-        further_keys={user: _values(keys) for user, keys in further_keys.items()},
+        further_keys={user: _fingerprints_by_identity(keys) for user, keys in further_keys.items()},
     )
 
 
 def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collection[str] = ()) -> BaselineChanges:
-    """Compare the readings with a baseline; they lack the keys of the `unlisted_users`."""
+    """Return the changes from a baseline to these readings.
+
+    Args:
+        unlisted_users: The crypto users whose keys the readings lack. Their keys in the baseline are not compared.
+    """
     inventories = inventories_of(readings)
-    all_keys = _values(key for inventory in inventories for key in inventory.keys)
-    covered: set[Identity] = set()
+    all_keys = _fingerprints_by_identity(key for inventory in inventories for key in inventory.keys)
+    current_identities: set[Identity] = set()
     gone: set[Identity] = set()
     changed: set[Identity] = set()
     not_compared: set[Identity] = set()
@@ -90,23 +99,23 @@ def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collec
             if earlier_keys:
                 unread_users.append(user)
             continue
-        current = _values(key for inventory in inventories for key in _keys_of(user, inventory))
-        covered.update(current)
-        for name, materials in earlier_keys.items():
-            if materials & all_keys.get(name, frozenset()):
+        current_keys = _fingerprints_by_identity(key for inventory in inventories for key in _keys_of(user, inventory))
+        current_identities.update(current_keys)
+        for identity, materials in earlier_keys.items():
+            if materials & all_keys.get(identity, frozenset()):
                 continue
-            if name not in current:
-                gone.add(name)
-            elif _comparable(materials, current[name]):
-                changed.add(name)
+            if identity not in current_keys:
+                gone.add(identity)
+            elif _are_comparable(materials, current_keys[identity]):
+                changed.add(identity)
             else:
-                not_compared.add(name)
+                not_compared.add(identity)
     further_now = baseline(readings, earlier.taken_at).further_keys
     return BaselineChanges(
         taken_at=earlier.taken_at,
         gone=tuple(sorted(gone, key=_by_label)),
         changed=tuple(sorted(changed, key=_by_label)),
-        new=len(covered.difference(*keys_by_user.values())),
+        new=len(current_identities.difference(*keys_by_user.values())),
         not_compared=len(not_compared),
         unread_users=tuple(unread_users),
         uncovered_users=tuple(user for user, keys in further_now.items() if keys and user not in keys_by_user),
@@ -114,11 +123,15 @@ def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collec
 
 
 def _keys_of(user: str, inventory: Inventory) -> Sequence[Key]:
-    """What a user of a baseline sees now. One without a name is the replica's own; for a stranger any key counts."""
+    """Return the keys that a user of the baseline sees now.
+
+    An empty name means the replica's own user. If the user did not read this replica, all its keys count.
+    """
     return inventory.by_user.get(user or inventory.users[0], inventory.keys)
 
 
-def _values(keys: Iterable[Key]) -> KeyValues:
+def _fingerprints_by_identity(keys: Iterable[Key]) -> KeyValues:
+    """Return the fingerprints of these keys by identity, without session keys."""
     materials_by_key: dict[Identity, set[Material]] = {}
     for key in keys:
         if key.session:
@@ -129,7 +142,8 @@ def _values(keys: Iterable[Key]) -> KeyValues:
     return {identity: frozenset(materials) for identity, materials in materials_by_key.items()}
 
 
-def _comparable(earlier: Materials, current: Materials) -> bool:
+def _are_comparable(earlier: Materials, current: Materials) -> bool:
+    """Return whether both sets have a fingerprint of the same kind and vendor, so that a difference is real."""
     return bool(
         {(material.kind, material.by) for material in earlier} & {(material.kind, material.by) for material in current}
     )

@@ -1,6 +1,13 @@
-"""The result for one key on all replicas: where it differs, and how well the equal copies are known.
+"""Compares one key across all replicas, which gives one row of the sync report.
 
-Fingerprints and proofs are checked independently: a key is different if either of them differs.
+A replica is an HSM or token that is read separately. Keys are matched by identity: class, id and label. A holding is
+what one replica has under that identity, usually one key. The row has a `Cell` for each replica: an error (missing,
+different, attributes), a passing state (changing, healing), unreadable, or how well an equal copy is known (unproven,
+reported, proved).
+
+A key's value is compared in two independent ways, and it is different if either differs. Its fingerprint (`material`)
+is a check value or a digest of its public part. Its proof is the result of using it once, with `--deep`. "Usual" means
+what most replicas have.
 """
 
 from __future__ import annotations
@@ -33,7 +40,7 @@ class ComparedKey:
     identity: Identity
     algorithm: str
     cells: tuple[Cell, ...]
-    """In the order of the report's readings."""
+    """The key's state on each replica, in the order of the report's readings."""
     holdings: tuple[Holding, ...] = ()
     """What each replica holds under this identity; kept only if something differs."""
     reasons: tuple[str, ...] = ()
@@ -43,7 +50,7 @@ class ComparedKey:
     shared: int = 1
     """The largest number of keys that one replica holds under this identity; more than one makes the name ambiguous."""
     renamed: Identity | None = None
-    """The name of the same key on the replicas that lack this one."""
+    """The name under which the replicas that lack this key have a key of the same value, if they do."""
 
     @property
     def worst(self) -> Cell:
@@ -62,23 +69,33 @@ class ComparedKey:
 
 
 def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozenset[str]) -> ComparedKey:
-    """Compare one key on all replicas. None stands for an unreadable replica; at least one replica holds the key.
+    """Compare one key on all replicas. At least one replica must hold it.
 
-    Attributes that are `ignored` are not compared. If there are any, neither are uses that the key's type cannot have,
-    which some tokens report and others refuse.
+    Args:
+        holdings: What each replica has under this identity: empty if it lacks the key, None if it is unreadable.
+        ignored: The attributes not to compare. If there are any, uses that the key's type cannot have are ignored too,
+            because some tokens report them and others refuse.
     """
-    present = [holding for holding in holdings if holding]
-    first = present[0]
-    if present.count(first) == len(present):
-        return _row(identity, holdings, [first], [_equal_cell(first, material=True, proof=True)] * len(present))
+    present_holdings = [holding for holding in holdings if holding]
+    first_holding = present_holdings[0]
+    if present_holdings.count(first_holding) == len(present_holdings):
+        return _build_row(
+            identity,
+            holdings,
+            [first_holding],
+            [_equal_cell(first_holding, material=True, proof=True)] * len(present_holdings),
+        )
     if ignored and (class_uses := POSSIBLE_USES.get(identity.object_class)):
-        ignored |= {*class_uses} - {*possible_uses(first[0].key_type, identity.object_class)}
-    holder_cells, drift = _judge(present, ignored)
-    return _row(identity, holdings, present, holder_cells, drift)
+        ignored |= {*class_uses} - {*possible_uses(first_holding[0].key_type, identity.object_class)}
+    holder_cells, drift = _judge_holdings(present_holdings, ignored)
+    return _build_row(identity, holdings, present_holdings, holder_cells, drift)
 
 
 def equal_row(key: Key, readable: tuple[bool, ...]) -> ComparedKey:
-    """Return the result of `row` for a key that every readable replica holds once, with the same values."""
+    """Return the row of a key that every readable replica holds once, with the same values.
+
+    This is a fast path that gives the same result as `compare_key`. `readable` has a flag for each replica.
+    """
     cell = _key_cell(key, material=True, proof=True)
     reasons: tuple[str, ...] = ()
     if key.proof and cell is not Cell.PROVED:
@@ -96,14 +113,19 @@ def _equal_cells(cell: Cell, readable: tuple[bool, ...]) -> tuple[Cell, ...]:
     return tuple(cell if read else Cell.UNREADABLE for read in readable)
 
 
-def _row(
+def _build_row(
     identity: Identity,
     holdings: Sequence[Holding | None],
     distinct_holdings: Sequence[Holding],
     holder_cells: Sequence[Cell],
     drift: tuple[str, ...] = (),
 ) -> ComparedKey:
-    """Build the row. `holder_cells` has a cell for each replica that holds the key."""
+    """Build the row, keeping the holdings only if something differs.
+
+    Args:
+        distinct_holdings: The holdings that have the key; only one of them if all are equal.
+        holder_cells: A cell for each replica that holds the key.
+    """
     cells = _cells(holdings, holder_cells)
     worst = _worst(cells)
     kept_holdings: tuple[Holding, ...] = ()
@@ -133,10 +155,10 @@ def _cells(holdings: Sequence[Holding | None], holder_cells: Sequence[Cell]) -> 
             elif not holding:
                 cells.insert(index, Cell.MISSING)
     row_cells = tuple(cells)
-    return _CELLS.setdefault(row_cells, row_cells)
+    return _SHARED_CELLS.setdefault(row_cells, row_cells)
 
 
-_CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
+_SHARED_CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
 """Equal rows share one tuple of cells, which saves memory for large key sets."""
 
 
@@ -146,22 +168,22 @@ def order(row: ComparedKey) -> str:
     return " ".join((chr(row.worst.rank), label.hex(), object_class, key_id.hex()))
 
 
-def _judge(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[Cell], tuple[str, ...]]:
+def _judge_holdings(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[Cell], tuple[str, ...]]:
     """Return the cell of each holding of one identity, in order, and the attributes in which they differ."""
     forms = usual_forms(holdings)
     materials = usual_materials(holdings)
     proofs = usual_proofs(holdings)
     attributes, drift = usual_attributes(holdings, ignored)
     cells = []
-    for holding, form, material, proof, usual_attribute_set in zip(
+    for holding, has_usual_form, has_usual_material, has_usual_proof, has_usual_attributes in zip(
         holdings, forms, materials, proofs, attributes, strict=True
     ):
-        if not form or material is False or proof is False:
+        if not has_usual_form or has_usual_material is False or has_usual_proof is False:
             cells.append(Cell.DIFFERENT)
-        elif not usual_attribute_set:
+        elif not has_usual_attributes:
             cells.append(Cell.ATTRIBUTES)
         else:
-            cells.append(_equal_cell(holding, material=material is True, proof=proof is True))
+            cells.append(_equal_cell(holding, material=has_usual_material is True, proof=has_usual_proof is True))
     return cells, drift
 
 
@@ -171,7 +193,12 @@ def _equal_cell(holding: Holding, *, material: bool, proof: bool) -> Cell:
 
 
 def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
-    """Grade a key: PROVED by a use of it or by its public bytes, REPORTED by attributes."""
+    """Return how well an equal key is known: PROVED by a use or by its public bytes, else REPORTED or UNPROVEN.
+
+    Args:
+        material: Whether its fingerprint was compared and is equal.
+        proof: Whether its proof was compared and is equal.
+    """
     if proof and key.proof and key.proof.kind is ProofKind.DIGEST:
         return Cell.PROVED
     if not material or key.material is None:
@@ -180,7 +207,7 @@ def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
 
 
 def _reasons(holdings: Sequence[Holding]) -> tuple[str, ...]:
-    """Return why a key is not proved although it was used."""
+    """Return why a key is not proved although `--deep` tried to use it."""
     proofs = [key.proof for holding in holdings for key in holding if key.proof]
     reasons = dict.fromkeys(proof.reason for proof in proofs if proof.reason)
     if reasons:
@@ -203,7 +230,11 @@ def _judged_rank(cell: Cell) -> int:
 
 
 def with_renamed(rows: Sequence[ComparedKey]) -> list[ComparedKey]:
-    """Set `renamed` in a row if a key of the same value exists exactly on the replicas that lack this one."""
+    """Return the rows with `renamed` set where one key seems to have different names on different replicas.
+
+    For example, `kek` is only on replica A and `kek-old` only on replica B, and both have the same fingerprint. The two
+    must complement each other exactly, and be the only such pair.
+    """
     names_by_candidate: dict[_PartlyMissing, list[Identity]] = {}
     for row in rows:
         if candidate := _partly_missing(row):
@@ -221,7 +252,7 @@ def with_renamed(rows: Sequence[ComparedKey]) -> list[ComparedKey]:
 
 
 class _PartlyMissing(NamedTuple):
-    """A key that is missing on some replicas: its value, and the replicas that have and lack it."""
+    """A key that is missing on some replicas: its value, and the indexes of the replicas that have and lack it."""
 
     made_of: tuple[ObjectClass, str, Material]
     present: frozenset[int]
@@ -234,7 +265,7 @@ class _PartlyMissing(NamedTuple):
 
 
 def _partly_missing(row: ComparedKey) -> _PartlyMissing | None:
-    """Return the row as a candidate for pairing; None if nothing lacks it, or it is not one key of one value."""
+    """Return the row as a candidate for a renamed key; None unless it is one key of one known value that some lack."""
     if row.worst is not Cell.MISSING or row.shared > 1:
         return None
     keys = {key.material: key for holding in row.holdings for key in holding}

@@ -1,12 +1,15 @@
-"""The comparison of replicas: which keys differ, how that is known, and the verdict.
+"""Compares the keys of several replicas: which keys differ, how well the others are known, and the verdict.
 
-A *replica* is anything that should hold a set of keys and can be read by itself: a lab HSM, an on-premises HSM, any
-PKCS#11 token, a cluster seen through its client library. `compare` takes one reading per replica. A replica that could
-not be read never counts as equal, a key without a fingerprint is unproven, and fingerprints of different kinds are
-never called different.
+A replica is anything that should hold a set of keys and can be read separately: a lab HSM, an on-premises HSM, any
+PKCS#11 token, or a cluster seen through its client library. `compare` takes a `Reading` of each, which is its
+`Inventory` of keys or an error. The `Report` has a row for each identity (class, id and label), with a `Cell` for the
+key's state on each replica.
 
-Nearly all keys are equal everywhere. Clones even list them in the same order, so whole listings are compared first,
-then whole dictionaries; only the rest is looked at key by key and replica by replica.
+A replica that could not be read never counts as equal. A key without a fingerprint, such as a check value, is unproven,
+and fingerprints of different kinds are never called different.
+
+For speed, the code relies on nearly all keys being equal everywhere. Clones even list them in the same order, so whole
+listings are compared first, then whole dictionaries, and only the rest key by key.
 """
 
 from __future__ import annotations
@@ -46,22 +49,26 @@ def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identi
     """Return the keys that every inventory has exactly once with equal values, and the identities of all others."""
     if not inventories:
         return [], set()
-    others: set[Identity] = set()
-    first = _by_identity(inventories[0], others)
-    for before, inventory in pairwise(inventories):
-        if inventory.keys == before.keys:
+    unequal_identities: set[Identity] = set()
+    first_keys = _by_identity(inventories[0], unequal_identities)
+    for previous_inventory, inventory in pairwise(inventories):
+        if inventory.keys == previous_inventory.keys:
             continue
-        keys = _by_identity(inventory, others)
-        if keys != first:
-            others.update(_unequal(first, keys))
-    return [key for identity, key in first.items() if identity not in others], others
+        keys = _by_identity(inventory, unequal_identities)
+        if keys != first_keys:
+            unequal_identities.update(_unequal(first_keys, keys))
+    return [key for identity, key in first_keys.items() if identity not in unequal_identities], unequal_identities
 
 
 def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
-    """Return what each replica holds under these identities; None if the key may be among what could not be read."""
+    """Return, for each identity, the keys that each replica has under it.
+
+    A replica without such a key gets an empty tuple, or None if it was not read completely, so that it may have the
+    key.
+    """
     if not identities:
         return {}
-    no_holdings: list[Holding | None] = [() if _is_whole(reading) else None for reading in readings]
+    no_holdings: list[Holding | None] = [() if _is_complete(reading) else None for reading in readings]
     table = {identity: no_holdings.copy() for identity in identities}
     for index, reading in enumerate(readings):
         if isinstance(reading.outcome, Failed):
@@ -72,7 +79,8 @@ def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mappi
     return table
 
 
-def _is_whole(reading: Reading) -> bool:
+def _is_complete(reading: Reading) -> bool:
+    """Return whether the replica and all its objects could be read."""
     return isinstance(reading.outcome, Ok) and not reading.outcome.value.unreadable
 
 
@@ -99,7 +107,7 @@ def _unequal(first: Mapping[Identity, Key], second: Mapping[Identity, Key]) -> s
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VisibleScope:
-    """How much of the keys a check could see."""
+    """How many of the replicas' objects the check could see with the users that it logged in as."""
 
     users: tuple[str, ...]
     visible: int
@@ -109,7 +117,7 @@ class VisibleScope:
     full: bool
     """Whether all token objects were visible on every replica that was read."""
     uneven: bool = False
-    """Whether the replicas hold different numbers of objects that this user cannot see."""
+    """Whether replicas of the same cluster have different numbers of objects that these users cannot see."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,21 +129,23 @@ class Report:
     verdict: SyncVerdict
     scope: VisibleScope
     proved: int
+    """The number of keys that were verified cryptographically on every replica."""
     unproven: int
+    """The number of all other keys."""
     sessions: int = 0
     """Number of session keys. They exist on one HSM only and are not compared."""
     reads: int = 0
-    """How often replicas were read; each time takes at most one connection and one login."""
+    """How often replicas were read; each read takes at most one connection and one login."""
     uses: int = 0
-    """How often keys were used, on all replicas together."""
+    """How often `--deep` used a key, on all replicas together."""
     key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
     """Whose keys were compared and whose were not, for each cluster among the replicas."""
     user_failures: tuple[str, ...] = ()
     """Why crypto users could not list their keys."""
     log_shortcoming: str = ""
-    """Why the audit logs cannot show whether a missing key is new, to follow "the audit logs"."""
+    """Why the audit logs cannot show whether a missing key is new. It completes "the audit logs …"."""
     observation: Observation | None = None
-    """What is stored of it; None unless all replicas belong to one cluster."""
+    """What to store about the cluster for later commands; None unless all replicas belong to one cluster."""
 
     @property
     def exit_code(self) -> ExitCode:
@@ -150,14 +160,14 @@ class Report:
 
     @property
     def mark(self) -> Mark:
-        """Return the verdict's sign. Replicas that are not ready yet make a check partial, not unreadable."""
+        """The verdict's symbol. Replicas that are not ready yet make a check partial, not unreadable."""
         mark = self.verdict.mark
         if mark is Mark.UNREADABLE and all(reading.replica.absent for reading in self.unreadable):
             return Mark.PARTIAL
         return mark
 
     def replica_mark(self, reading: Reading, worst: Cell) -> Mark:
-        """Return the sign of a replica whose worst key is `worst`; if all are fine, that of the whole check."""
+        """Return the symbol of a replica whose worst key is `worst`; if all keys are fine, that of the whole check."""
         if isinstance(reading.outcome, Failed):
             return Mark.PENDING if reading.replica.absent else Mark.UNREADABLE
         if worst in (*ERRORS, *UNSETTLED, Cell.UNREADABLE):
@@ -173,7 +183,7 @@ class Report:
 
     @property
     def unsettled(self) -> tuple[ComparedKey, ...]:
-        """Return the keys that are changing or healing, without a known error."""
+        """The keys that changed during the check, or are new and still being copied, and have no known error."""
         return tuple(row for row in self.rows if row.worst in UNSETTLED)
 
     @property
@@ -209,7 +219,7 @@ class Report:
 
     @property
     def _cluster_scope(self) -> KeyScope | None:
-        """Return what it covers, if all replicas belong to one cluster."""
+        """Whose keys were compared, if all replicas belong to one cluster; else None."""
         return self.key_scopes.get(only_cluster(reading.replica for reading in self.readings))
 
     @property
@@ -223,19 +233,19 @@ class Report:
             case SyncVerdict.NO_DIFFERENCE_SEEN if scope and not self.readings[0].replica.name.startswith("hsm-"):
                 return f"Read {scope.keys} from {self.readings[0].replica.name}, which shows its HSMs as one token"
             case SyncVerdict.NO_DIFFERENCE_SEEN if len(self.readings) == 1:
-                return f"Nothing to compare: only {self.readings[0].replica.name} was read ({_keys(count)})"
+                return f"Nothing to compare: only {self.readings[0].replica.name} was read ({_key_count_text(count)})"
             case SyncVerdict.NO_DIFFERENCE_SEEN:
                 noun = "key" if self.scope.full else "visible key"
                 return f"No differences found in {counted(count, noun)} on {self._replicas}"
             case SyncVerdict.IN_SYNC:
-                return f"In sync: verified {_keys(count)} on {self._replicas}"
+                return f"In sync: verified {_key_count_text(count)} on {self._replicas}"
             case SyncVerdict.ATTRIBUTES_DIFFER:
-                return f"Attributes differ in {_keys(len(self.differences))}"
+                return f"Attributes differ in {_key_count_text(len(self.differences))}"
             case SyncVerdict.NOT_IN_SYNC:
                 count = len(self.differences)
                 verb = "differs" if count == 1 else "differ"
-                return f"{verdict}: {_keys(count)} {verb}"
-            case SyncVerdict.INCOMPLETE | SyncVerdict.UNKNOWN if why := "; ".join(self._gaps()):
+                return f"{verdict}: {_key_count_text(count)} {verb}"
+            case SyncVerdict.INCOMPLETE | SyncVerdict.UNKNOWN if why := "; ".join(self._reasons_incomplete()):
                 return f"{verdict}: {why}"
         return verdict
 
@@ -246,44 +256,47 @@ class Report:
             return counted(len(self.readings), "HSM")
         return counted(len(self.readings), "token")
 
-    def _gaps(self) -> list[str]:
+    def _reasons_incomplete(self) -> list[str]:
         """Return why the verdict is only incomplete or unknown."""
-        joining = sum(bool(reading.replica.absent) for reading in self.unreadable)
-        silent = len(self.unreadable) - joining
+        not_ready_count = sum(bool(reading.replica.absent) for reading in self.unreadable)
+        failed_count = len(self.unreadable) - not_ready_count
         by_cell = Counter(row.worst for row in self.unsettled)
-        gaps = [*self.unread_keys]
-        if silent:
-            gaps.append(f"could not read {silent} of {self._replicas}")
-        if joining:
-            gaps.append(f"{joining} of {self._replicas} not ready")
+        reasons = [*self.unread_keys]
+        if failed_count:
+            reasons.append(f"could not read {failed_count} of {self._replicas}")
+        if not_ready_count:
+            reasons.append(f"{not_ready_count} of {self._replicas} not ready")
         if by_cell[Cell.CHANGING]:
-            gaps.append(f"{_keys(by_cell[Cell.CHANGING])} changing")
+            reasons.append(f"{_key_count_text(by_cell[Cell.CHANGING])} changing")
         if by_cell[Cell.HEALING]:
-            gaps.append(f"{_keys(by_cell[Cell.HEALING])} still being copied")
+            reasons.append(f"{_key_count_text(by_cell[Cell.HEALING])} still being copied")
         if self.scope.uneven and not self.unread_keys:
-            gaps.append("the visible keys match, but the numbers of hidden objects differ")
-        return gaps
+            reasons.append("the visible keys match, but the numbers of hidden objects differ")
+        return reasons
 
 
-def _keys(count: int) -> str:
+def _key_count_text(count: int) -> str:
     return counted(count, "key")
 
 
 def compare(readings: Sequence[Reading]) -> Report:
     """Compare the readings of several replicas. The time grows with keys × replicas."""
-    ignored = _uncopied_attributes(readings)
-    equal, others = split_equal(inventories_of(readings))
+    ignored_attributes = _uncopied_attributes(readings)
+    equal_keys, unequal_identities = split_equal(inventories_of(readings))
     readable = tuple(isinstance(reading.outcome, Ok) for reading in readings)
-    rows = [equal_row(key, readable) for key in equal]
-    rows += [row(identity, holdings, ignored) for identity, holdings in holdings_of(others, readings).items()]
+    rows = [equal_row(key, readable) for key in equal_keys]
+    rows += [
+        row(identity, holdings, ignored_attributes)
+        for identity, holdings in holdings_of(unequal_identities, readings).items()
+    ]
     return judged(readings, with_renamed(rows))
 
 
 def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
-    """Make a report of compared keys, given in any order."""
+    """Build the report, with its verdict and scope, from the compared keys in any order."""
     proved = sum(row.proved for row in rows)
     sessions = [_sessions(inventory) for inventory in inventories_of(readings)]
-    scope = _scope(readings, sessions)
+    scope = _visible_scope(readings, sessions)
     all_proved = 0 < proved == len(rows) and scope.full
     return Report(
         readings=tuple(readings),
@@ -297,7 +310,7 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
 
 
 def with_key_scopes(report: Report, key_scopes: Mapping[str, KeyScope], user_failures: Sequence[str]) -> Report:
-    """Add what the report covers of each cluster. It does not pass if a crypto user has failed to list keys."""
+    """Return the report with whose keys it covers in each cluster. A failed user makes a pass incomplete."""
     report = replace(report, key_scopes=key_scopes, user_failures=tuple(user_failures))
     if user_failures and report.verdict.exit_code is ExitCode.OK:
         return replace(report, verdict=SyncVerdict.INCOMPLETE)
@@ -305,13 +318,17 @@ def with_key_scopes(report: Report, key_scopes: Mapping[str, KeyScope], user_fai
 
 
 def only_cluster(replicas: Iterable[Replica]) -> str:
-    """Return the cluster to which all replicas belong; else empty."""
+    """Return the id of the cluster to which all replicas belong; empty if there is no such cluster."""
     cluster_ids = {replica.cluster_id for replica in replicas}
     return cluster_ids.pop() if len(cluster_ids) == 1 else ""
 
 
 def _uncopied_attributes(readings: Sequence[Reading]) -> frozenset[str]:
-    """Return the attributes that a copy from one replica to another cannot keep. A cluster's own copies keep all."""
+    """Return the attributes not to compare, because a copy between these replicas cannot keep them.
+
+    Within one cluster, copies keep everything. Between devices, an imported key differs in how it was created, and
+    CloudHSM fixes some attributes that other tokens do not.
+    """
     replicas = [reading.replica for reading in readings if isinstance(reading.outcome, Ok)]
     if len({replica.cluster_id or replica.name for replica in replicas}) <= 1:
         return frozenset()
@@ -320,7 +337,7 @@ def _uncopied_attributes(readings: Sequence[Reading]) -> frozenset[str]:
     return PROVENANCE
 
 
-def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
+def _visible_scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
     """Return the scope of all readable replicas together, which have these numbers of session keys."""
     inventories = inventories_of(readings)
     visible_counts = [len(inventory.keys) - count for inventory, count in zip(inventories, sessions, strict=True)]
@@ -348,16 +365,16 @@ def _sessions(inventory: Inventory) -> int:
 def _verdict(
     rows: Sequence[ComparedKey], readings: Sequence[Reading], scope: VisibleScope, *, all_proved: bool
 ) -> SyncVerdict:
-    """Return the verdict word. A known error counts more than missing evidence."""
-    worst = {row.worst for row in rows}
-    unreadable = sum(isinstance(reading.outcome, Failed) for reading in readings)
-    if worst & {Cell.MISSING, Cell.DIFFERENT}:
+    """Return the verdict. A known difference outweighs anything that could not be read."""
+    worst_cells = {row.worst for row in rows}
+    unreadable_count = sum(isinstance(reading.outcome, Failed) for reading in readings)
+    if worst_cells & {Cell.MISSING, Cell.DIFFERENT}:
         return SyncVerdict.NOT_IN_SYNC
-    if Cell.ATTRIBUTES in worst:
+    if Cell.ATTRIBUTES in worst_cells:
         return SyncVerdict.ATTRIBUTES_DIFFER
-    if unreadable == len(readings):
+    if unreadable_count == len(readings):
         return SyncVerdict.UNKNOWN
-    if not all(map(_is_whole, readings)) or scope.uneven or worst.intersection(UNSETTLED):
+    if not all(map(_is_complete, readings)) or scope.uneven or worst_cells.intersection(UNSETTLED):
         return SyncVerdict.INCOMPLETE
     if all_proved and len(readings) > 1:
         return SyncVerdict.IN_SYNC

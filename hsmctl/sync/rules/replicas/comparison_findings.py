@@ -1,4 +1,13 @@
-"""A comparison of a cluster's HSMs, or of its tokens, as an observation."""
+"""Converts a comparison of a cluster's HSMs or tokens into an `Observation`, the form in which a check is stored.
+
+`status` and the guards of a removal derive the open problems from these observations. An observation has the subjects
+that the check saw completely (parts of the cluster, such as the keys of one crypto user), the findings, and sightings,
+which say what became of earlier problems.
+
+If single HSMs were read, each differing key is stored with the HSMs that have and lack it, and earlier problems can be
+closed. Tokens show nothing about single HSMs, so for them only the verdict is stored. In a `Report`, a row is a key and
+a `Cell` is its state on one HSM; `HEALING` means new and still being copied.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +51,7 @@ from hsmctl.sync.rules.replicas.user_keys import NO_KEYS
 from hsmctl.sync.rules.sightings import key_sightings, with_problem_ids
 from hsmctl.token.rules.key import Identity, text
 
-_WORDS = {
+_PHRASES = {
     Cell.MISSING: "is missing on",
     Cell.DIFFERENT: "has a different key value on",
     Cell.ATTRIBUTES: "has different attributes on",
@@ -52,20 +61,32 @@ _LACKING = (Cell.MISSING, Cell.HEALING)
 
 
 class ListedKey(NamedTuple):
-    """One of the keys in a row of a comparison; cloudhsm-cli tells apart those that share a name."""
+    """One key behind a row of the comparison.
+
+    A row stands for a class, id and label, which several keys can share. cloudhsm-cli tells them apart by key
+    reference.
+    """
 
     key: SeenKey
     user: str
+    """The crypto user who listed the key."""
     hsms: tuple[str, ...]
     """The HSMs that have it."""
     agrees: bool
+    """Whether every HSM has the key, with the same value and attributes."""
 
 
 ListedKeys = Mapping[Identity, Sequence[ListedKey]]
 
 
 def listed_by_name(report: Report, user: str) -> ListedKeys:
-    """The keys of HSMs that were read over PKCS#11, as this user and perhaps as further ones."""
+    """Return one `ListedKey` for each row, for HSMs that were read over PKCS#11, which shows no key reference.
+
+    Each key names all HSMs; the row's cells say which lack it.
+
+    Args:
+        user: The crypto user to record if the readings do not say who listed a key.
+    """
     listers: dict[Identity, str] = {}
     for reading in report.readings:
         if isinstance(reading.outcome, Ok):
@@ -81,7 +102,10 @@ def listed_by_name(report: Report, user: str) -> ListedKeys:
 
 
 def observe_tokens(report: Report, now: datetime) -> Observation:
-    """Tokens show nothing about single HSMs, so only a comparison of the same tokens closes what they found."""
+    """Return the observation of a comparison of tokens: its verdict, and one finding if it did not pass.
+
+    The finding's subject is this set of tokens, so only a later comparison of the same tokens closes it.
+    """
     subject = Subject(Topic.TOKENS, " ".join(sorted(reading.replica.name for reading in report.readings)))
     observation = Observation(
         at=now,
@@ -108,8 +132,17 @@ def observe_hsms(
     *,
     every_hsm: bool,
 ) -> Observation:
-    """What these users read from each HSM. `listed` also has the keys that changed and were not compared."""
-    findings = list(with_problem_ids(_findings(report, listed, problems, now), problems))
+    """Return the observation of a check that read each HSM separately.
+
+    It can close earlier problems only if every HSM of the cluster was read completely.
+
+    Args:
+        listed: The keys behind the rows, and also those that changed during the check and were not compared.
+        users: The crypto users who listed keys.
+        problems: The problems that were open when the check began.
+        every_hsm: Whether the report covers all HSMs of the cluster.
+    """
+    findings = list(with_problem_ids(_key_findings(report, listed, problems, now), problems))
     subjects: set[Subject] = set()
     sightings = {}
     has_whole_listings = not report.unreadable and report.unread_keys == report.user_failures
@@ -134,6 +167,7 @@ def observe_hsms(
 
 
 def _verdict_finding(subject: Subject, report: Report) -> Finding:
+    """Return a finding that has only the report's sentence, for a failure that no key's finding explains."""
     finding = sentence_finding(subject, f"sync check: {report.words}")
     return replace(finding, problem_id=" ".join((*subject, report.verdict)))
 
@@ -141,6 +175,11 @@ def _verdict_finding(subject: Subject, report: Report) -> Finding:
 def _sightings(
     report: Report, listed: ListedKeys, problems: Sequence[OpenProblem], subjects: set[Subject]
 ) -> dict[str, Sighting]:
+    """Return what the check saw of the keys of open problems, by problem id.
+
+    A problem is not marked as in order if this check cannot see its cause: sharing never, and a failed proof only if
+    keys were used.
+    """
     if not problems:
         return {}
     in_order: dict[SeenKey, bool] = {}
@@ -155,42 +194,51 @@ def _sightings(
     return sightings
 
 
-def _findings(report: Report, listed: ListedKeys, problems: Sequence[OpenProblem], now: datetime) -> Iterator[Finding]:
-    earlier = (from_details(problem.finding.details) for problem in problems if problem.finding.key)
-    first_seen = {finding.name: finding for finding in earlier if finding}
-    rows = [row for row in report.rows if row.worst in _WORDS]
+def _key_findings(
+    report: Report, listed: ListedKeys, problems: Sequence[OpenProblem], now: datetime
+) -> Iterator[Finding]:
+    """Yield a finding for each key that differs or is being copied, with the HSMs known to have a good copy.
+
+    A key that had a problem already keeps its start time and the HSMs that the cluster had then.
+    """
+    earlier_findings = (from_details(problem.finding.details) for problem in problems if problem.finding.key)
+    earlier_by_name = {finding.name: finding for finding in earlier_findings if finding}
+    rows = [row for row in report.rows if row.worst in _PHRASES]
     references: dict[object, list[str]] = {}  # the halves of a pair with the same problem are shown as one
     for row in rows:
-        differing = [entry.key.reference for entry in listed[row.identity] if not entry.agrees]
-        references.setdefault((row.identity.label, row.cells), []).extend(filter(None, differing))
+        differing_references = [entry.key.reference for entry in listed[row.identity] if not entry.agrees]
+        references.setdefault((row.identity.label, row.cells), []).extend(filter(None, differing_references))
     for number, row in enumerate(rows):
         cells = {reading.replica.name: cell for reading, cell in zip(report.readings, row.cells, strict=True)}
         finding = row_finding(report, row)
-        first = first_seen.get(finding.name, finding)
+        first_finding = earlier_by_name.get(finding.name, finding)
         finding = replace(
             finding,
-            since=first.since or now,
-            first_hsms=first.first_hsms or tuple(cells),
+            since=first_finding.since or now,
+            first_hsms=first_finding.first_hsms or tuple(cells),
             references=tuple(references[row.identity.label, row.cells]),
         )
         for entry in listed[row.identity]:
             if entry.agrees:
                 continue
-            own_finding = replace(finding, listed_by=entry.user)
-            stored = stored_finding(own_finding, keys_of(entry.user), detailed=number < MOST_DETAILED)
-            doubtful = (*_LACKING, Cell.DIFFERENT, Cell.CHANGING, Cell.UNREADABLE)
-            holders = tuple(hsm_id for hsm_id in entry.hsms if cells[hsm_id] not in doubtful)
-            if lacking := tuple(hsm_id for hsm_id in cells if hsm_id not in entry.hsms):
-                stored = replace(stored, is_partial=True, hsms=lacking)
+            user_finding = replace(finding, listed_by=entry.user)
+            stored = stored_finding(user_finding, keys_of(entry.user), detailed=number < MOST_DETAILED)
+            doubtful_cells = (*_LACKING, Cell.DIFFERENT, Cell.CHANGING, Cell.UNREADABLE)
+            holders = tuple(hsm_id for hsm_id in entry.hsms if cells[hsm_id] not in doubtful_cells)
+            if lacking_ids := tuple(hsm_id for hsm_id in cells if hsm_id not in entry.hsms):
+                stored = replace(stored, is_partial=True, hsms=lacking_ids)
             yield replace(stored, key=entry.key, holders=holders)
 
 
 def row_finding(report: Report, row: ComparedKey) -> CoverageFinding:
-    """The finding about a key that differs or is being copied."""
+    """Return the finding about a key that differs or is being copied, naming the HSMs in its worst state.
+
+    If the fingerprints agree although the key was used and differs, its cause is a failed proof.
+    """
     cells = zip(report.readings, row.cells, strict=True)
     hsm_ids = tuple(reading.replica.name for reading, cell in cells if cell is row.worst)
     name = str(row.identity)
-    says = f"{_WORDS[row.worst]} {some_hsms(hsm_ids)}"
+    says = f"{_PHRASES[row.worst]} {some_hsms(hsm_ids)}"
     finding = CoverageFinding(
         EvidenceKind.KEY,
         name,

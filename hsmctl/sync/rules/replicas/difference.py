@@ -1,6 +1,8 @@
-"""The comparison of two sides, each one replica or a whole cluster.
+"""Compares the keys of two sides for `sync diff`. A side is one HSM or token, or a whole cluster.
 
-A cluster with several replicas counts as one side with all their keys. If its own replicas disagree, that is reported
+Each side comes as the readings of its replicas, the HSMs or tokens that were read separately. They are merged into one
+reading with all their keys, and the two merged readings are compared as in a sync check. So each row of the report has
+two cells: the key's state on the first and on the second side. If a side's own replicas disagree, that is reported
 separately.
 """
 
@@ -54,15 +56,15 @@ class Difference:
 
 
 def compare_sides(names: tuple[str, str], sides: tuple[Sequence[Reading], Sequence[Reading]]) -> Difference:
-    """Compare two sides, each given by its name and its readings."""
-    merged = [_merged(name, readings) for name, readings in zip(names, sides, strict=True)]
+    """Compare two sides, each given by its name and the readings of its replicas."""
+    merged = [_merge_readings(name, readings) for name, readings in zip(names, sides, strict=True)]
     torn = tuple(name for name, readings in zip(names, sides, strict=True) if compare(readings).differences)
     return Difference(report=compare(merged), torn=torn)
 
 
 def grade(row: ComparedKey) -> Grade:
-    """The grade of a difference: proved by public key bytes or by using the keys, otherwise reported."""
-    keys = [key for held in row.holdings for key in held]
+    """Return how a difference is known: proved by public key bytes or by using the keys, otherwise reported."""
+    keys = [key for holding in row.holdings for key in holding]
     has_public_bytes = any(key.material and key.material.kind is MaterialKind.PUBLIC for key in keys)
     all_used = all(key.proof and key.proof.kind is ProofKind.DIGEST for key in keys)
     if row.worst is Cell.DIFFERENT and (has_public_bytes or all_used):
@@ -70,8 +72,11 @@ def grade(row: ComparedKey) -> Grade:
     return Grade.REPORTED
 
 
-def _merged(name: str, readings: Sequence[Reading]) -> Reading:
-    """One reading for a whole side, with each key as the first replica that holds it lists it."""
+def _merge_readings(name: str, readings: Sequence[Reading]) -> Reading:
+    """Merge a side's readings into one, with each key as the first replica that holds it lists it.
+
+    The result is a failure only if no replica was read.
+    """
     inventories = inventories_of(readings)
     cluster_id = readings[0].replica.cluster_id if readings else ""
     side = Replica(name=name, cluster_id=cluster_id)

@@ -1,7 +1,9 @@
-"""Whether the listings of single HSMs can be believed, and their keys in the form that a comparison takes.
+"""Validates the key listings of single HSMs for `sync check --via each-hsm`, and converts them for comparison.
 
-AWS does not document what cloudhsm-cli does if it reaches only one HSM. So each listing must agree with that of the
-whole cluster, which says for every key whether all HSMs have it. Coverage in the listing of one HSM is ignored.
+`replica_cli_check.py` makes cloudhsm-cli connect to one HSM at a time, and AWS does not document what it does then. So
+the listings are trusted only if they agree with the listing of the whole cluster, whose coverage says for every key
+whether all HSMs have it. For example, a key with the coverage `full` must be in every HSM's listing, and an
+`inconsistent` one in some but not all. The coverage in the listing of a single HSM is ignored.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from hsmctl.host.rules.user import FULL, INCONSISTENT
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass, text
 
 _TYPES = {"generic-secret": "GENERIC"}
+"""The key types whose name in a comparison is not just cloudhsm-cli's name in upper case."""
 _CURVES = {"secp224r1": "P-224", "secp256r1": "P-256", "prime256v1": "P-256", "secp384r1": "P-384"}
 _CURVES |= {"secp521r1": "P-521", "ed25519": "Ed25519"}
 
@@ -24,50 +27,58 @@ class Listing(NamedTuple):
     """What cloudhsm-cli listed for one HSM or for the whole cluster."""
 
     serials: tuple[str, ...]
+    """The serial numbers of the HSMs to which cloudhsm-cli was connected."""
     keys: Mapping[str, ReportedKey]
-    """By key-reference. For one HSM, only keys whose attributes differ have more than their label."""
+    """The keys by key reference. For a single HSM, most have only their label: all but those that differ."""
 
 
 def contradiction(cluster: Listing, hsms: Sequence[Listing]) -> str:
-    """Why the listings of the HSMs cannot be believed; empty if they can."""
+    """Return how the listings of the HSMs contradict that of the cluster; empty if they do not."""
     if sorted(serial for hsm in hsms for serial in hsm.serials) != sorted(cluster.serials):
         return "the serial numbers of the individual HSMs do not match the cluster's"
     for hsm in hsms:
         for reference in hsm.keys.keys() - cluster.keys.keys():
-            return f"{_named(hsm.keys[reference])} is not in the listing of the cluster"
+            return f"{_key_title(hsm.keys[reference])} is not in the listing of the cluster"
     for reference, key in cluster.keys.items():
         copies = [hsm.keys[reference] for hsm in hsms if reference in hsm.keys]
         expected_coverage = FULL if len(copies) == len(hsms) else INCONSISTENT
         if not copies or key.coverage != expected_coverage:
-            return f"{_named(key)} has the coverage {key.coverage}, but {len(copies)} of {len(hsms)} HSMs list it"
+            return f"{_key_title(key)} has the coverage {key.coverage}, but {len(copies)} of {len(hsms)} HSMs list it"
         if key.differing and len({as_key(copy) for copy in copies}) == 1:
-            return f"{_named(key)} differs in {', '.join(key.differing)}, but the individual HSMs do not show where"
+            return f"{_key_title(key)} differs in {', '.join(key.differing)}, but the individual HSMs do not show where"
         if not key.differing and any(copy.label != key.label for copy in copies):
-            return f"{_named(key)} has a different label on an individual HSM"
+            return f"{_key_title(key)} has a different label on an individual HSM"
     return ""
 
 
 def with_unknown_keys(cluster: Listing, hsms: Sequence[Listing]) -> set[int]:
-    """The indexes of the HSMs that list a key which the cluster does not."""
+    """Return the indexes of the HSMs that list a key which the cluster does not."""
     return {index for index, hsm in enumerate(hsms) if hsm.keys.keys() - cluster.keys.keys()}
 
 
 def steady(
     before: Listing, after: Listing, hsms: Sequence[Listing], second_listings: Mapping[int, Listing]
 ) -> tuple[Listing, list[Listing]]:
-    """The latest listings of the cluster and of each HSM, without the keys that came, went or changed meanwhile.
+    """Return the latest listings of the cluster and of each HSM, without keys that changed during the check.
 
-    The cluster was listed before and after the HSMs, and some HSMs twice. A key that only an HSM lists is left in if
-    it lists it both times.
+    A key that the cluster never listed is kept if an HSM lists it both times, so that it shows as a contradiction.
+
+    Args:
+        before: The cluster's listing before the HSMs were read.
+        after: The cluster's listing after they were read.
+        hsms: The first listing of each HSM.
+        second_listings: The second listing of the HSMs that were read twice, by their index in `hsms`.
     """
     references = before.keys.keys() | after.keys.keys()
-    changed = {reference for reference in references if before.keys.get(reference) != after.keys.get(reference)}
+    changed_references = {
+        reference for reference in references if before.keys.get(reference) != after.keys.get(reference)
+    }
     steady_hsms = []
-    for index, first in enumerate(hsms):
-        latest = second_listings.get(index, first)
-        passing = (first.keys.keys() ^ latest.keys.keys()) - references
-        steady_hsms.append(_without(latest, changed | passing))
-    return _without(after, changed), steady_hsms
+    for index, first_listing in enumerate(hsms):
+        latest_listing = second_listings.get(index, first_listing)
+        transient_references = (first_listing.keys.keys() ^ latest_listing.keys.keys()) - references
+        steady_hsms.append(_without(latest_listing, changed_references | transient_references))
+    return _without(after, changed_references), steady_hsms
 
 
 def _without(listing: Listing, references: set[str]) -> Listing:
@@ -76,20 +87,25 @@ def _without(listing: Listing, references: set[str]) -> Listing:
 
 
 def keys_of(cluster: Listing, hsms: Sequence[Listing]) -> list[tuple[Key, ...]]:
-    """The keys of each HSM. Attributes that the cluster reports as equal everywhere come from its listing."""
+    """Return the keys of each HSM. A key whose attributes agree everywhere is taken from the cluster's listing."""
     equal_keys = {reference: as_key(key) for reference, key in cluster.keys.items() if not key.differing}
     return [tuple(equal_keys.get(reference) or as_key(key) for reference, key in hsm.keys.items()) for hsm in hsms]
 
 
 def as_key(key: ReportedKey) -> Key:
-    """A key of `key list --verbose`. Its fingerprint is its check value, so it never counts as proved."""
+    """Convert a key of `key list --verbose` into the `Key` that a comparison takes.
+
+    Its only fingerprint is its check value, so it never counts as proved.
+    """
     attributes = key.attributes
     curve = str(key.attributes.get("curve", ""))
     object_class = ObjectClass.OTHER
     if key.object_class in tuple(ObjectClass):
         object_class = ObjectClass(key.object_class)
     return Key(
-        identity=Identity(object_class, _bytes(str(attributes.get("id", ""))), key.label.encode(errors="replace")),
+        identity=Identity(
+            object_class, _parse_bytes(str(attributes.get("id", ""))), key.label.encode(errors="replace")
+        ),
         key_type=_TYPES.get(key.key_type, key.key_type.upper()),
         bits=_bits(key),
         curve=_CURVES.get(curve, curve) or None,
@@ -107,19 +123,20 @@ def _bits(key: ReportedKey) -> int | None:
 
 
 def _material(key: ReportedKey) -> Material | None:
-    check_value = _bytes(key.check_value)
+    """Return the key's check value as its fingerprint; None if it has none."""
+    check_value = _parse_bytes(key.check_value)
     if not check_value:
         return None
     return Material(MaterialKind.CHECK_VALUE, check_value, "cloudhsm-cli")
 
 
-def _bytes(value: str) -> bytes:
-    """A value that is printed as `0x…`, or else as text."""
+def _parse_bytes(value: str) -> bytes:
+    """Return the bytes of a value that cloudhsm-cli prints in hex as `0x…`, or else as text."""
     with suppress(ValueError):
         if value.startswith("0x"):
             return bytes.fromhex(value[2:])
     return value.encode(errors="replace")
 
 
-def _named(key: ReportedKey) -> str:
+def _key_title(key: ReportedKey) -> str:
     return f"key {brief(text(key.label.encode(errors='replace'))) or key.reference}"

@@ -1,8 +1,12 @@
-"""The comparison of one key between replicas: type and length, fingerprints, proofs, attributes.
+"""Finds the replicas on which a key deviates: in type and length, fingerprint, proof or attributes.
 
-Every function takes what each replica holds under one identity, and tells for each replica whether it has the usual
-value. The usual value is the one that most replicas have; if there is no such majority, no value is usual. A value that
-a replica does not report is not compared.
+`compared_key.py` turns the answers into the key's row of the report. Each `usual_…` function takes the holdings, which
+are what each replica (an HSM or token) has under one class, id and label, and says for each whether it has the usual
+value. A fingerprint (`material`) is a check value or a digest of the public part, and a proof is the result of using
+the key once.
+
+The usual value is the most common one. With the values A, A and B, the third replica deviates. With A and B there is a
+tie, so no value is usual and both deviate. A value that a replica does not report is not compared.
 """
 
 from __future__ import annotations
@@ -20,36 +24,36 @@ Holding = tuple[Key, ...]
 
 
 def usual_forms(holdings: Sequence[Holding]) -> list[bool]:
-    """Whether each holding has the usual types, lengths and curves."""
+    """Return whether each holding has the usual key types, lengths and curves."""
     if _one_key_each(holdings):
         return _forms_of_one(holdings)
     return _forms_of_many(holdings)
 
 
 def usual_materials(holdings: Sequence[Holding]) -> list[bool | None]:
-    """Whether each holding has the usual fingerprints; None if they cannot be compared."""
-    return _compared(holdings, _material_digest)
+    """Return whether each holding has the usual fingerprints; None for one that cannot be compared."""
+    return _compare_digests(holdings, _material_digest)
 
 
 def usual_proofs(holdings: Sequence[Holding]) -> list[bool | None]:
-    """Whether each holding has the usual proofs; None if they cannot be compared."""
-    return _compared(holdings, _proof_digest)
+    """Return whether each holding has the usual proofs; None for one that cannot be compared."""
+    return _compare_digests(holdings, _proof_digest)
 
 
 def usual_attributes(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[bool], tuple[str, ...]]:
-    """Whether each holding has the usual attributes, and the attributes that differ."""
+    """Return whether each holding has the usual attributes, and the names of the attributes that differ."""
     if _one_key_each(holdings):
         return _attributes_of_one(holdings, ignored)
     return _attributes_of_many(holdings, ignored)
 
 
 def _one_key_each(holdings: Sequence[Holding]) -> bool:
-    """Whether every replica holds exactly one key under this identity."""
+    """Return whether every replica holds exactly one key under this identity."""
     return all(len(holding) == 1 for holding in holdings)
 
 
-def _usual(values: Iterable[T]) -> T | None:
-    """The most common value; None if two values are equally common."""
+def _most_common(values: Iterable[T]) -> T | None:
+    """Return the most common value; None if there is a tie for first place, or no value."""
     commonest = Counter(values).most_common(2)
     if len(commonest) == 2 and commonest[0][1] == commonest[1][1]:
         return None
@@ -59,19 +63,22 @@ def _usual(values: Iterable[T]) -> T | None:
 
 
 def _forms_of_one(holdings: Sequence[Holding]) -> list[bool]:
-    """`usual_forms` for holdings of one key. A type, length or curve that is not reported is not compared."""
+    """Implement `usual_forms` for holdings of one key. A type, length or curve that is not reported is skipped."""
     forms = [(holding[0].key_type, holding[0].bits, holding[0].curve) for holding in holdings]
-    usual = [_usual(value for value in values if value) for values in zip(*forms, strict=True)]
-    return [all(not value or value == common for value, common in zip(form, usual, strict=True)) for form in forms]
+    usual_form = [_most_common(value for value in values if value) for values in zip(*forms, strict=True)]
+    return [
+        all(not value or value == usual_value for value, usual_value in zip(form, usual_form, strict=True))
+        for form in forms
+    ]
 
 
 def _forms_of_many(holdings: Sequence[Holding]) -> list[bool]:
-    """`usual_forms` for holdings of several keys. Lengths are compared only if all of them are reported."""
+    """Implement `usual_forms` for holdings of several keys. Lengths are compared only if all are reported."""
     types = [tuple(sorted(key.key_type for key in holding)) for holding in holdings]
     has_sizes = [all(key.bits or key.curve for key in holding) for holding in holdings]
     sizes = [tuple(sorted(key.algorithm for key in holding)) for holding in holdings]
-    usual_type = _usual(types)
-    usual_size = _usual(size for size, has_size in zip(sizes, has_sizes, strict=True) if has_size)
+    usual_type = _most_common(types)
+    usual_size = _most_common(size for size, has_size in zip(sizes, has_sizes, strict=True) if has_size)
     return [
         kind == usual_type and (not has_size or size == usual_size)
         for kind, size, has_size in zip(types, sizes, has_sizes, strict=True)
@@ -88,10 +95,17 @@ class _Digests(NamedTuple):
     digests: tuple[bytes, ...]
 
 
-def _compared(holdings: Sequence[Holding], digest_of: Callable[[Key], tuple[str, str, bytes]]) -> list[bool | None]:
-    """Whether each holding has the usual digests; None if they cannot be compared."""
+def _compare_digests(
+    holdings: Sequence[Holding], digest_of: Callable[[Key], tuple[str, str, bytes]]
+) -> list[bool | None]:
+    """Return whether each holding has the usual digests; None for one that cannot be compared.
+
+    A holding is False only if it deviates among those with the same kind of digest and the same vendor. It is True if
+    it matches the usual digests of the most common kind, whatever the vendor. So two tokens of different vendors with
+    equal check values are both True, and with unequal ones both None.
+    """
     records = [_digests(sorted(map(digest_of, holding))) for holding in holdings]
-    usual_kinds = _usual(record.kinds for record in records)
+    usual_kinds = _most_common(record.kinds for record in records)
     usual_by_kinds = _usual_by_group(records, lambda record: record.kinds)
     usual_by_definition = _usual_by_group(records, lambda record: (record.kinds, record.definitions))
 
@@ -108,11 +122,11 @@ def _compared(holdings: Sequence[Holding], digest_of: Callable[[Key], tuple[str,
 def _usual_by_group(
     records: Sequence[_Digests], group_of: Callable[[_Digests], Hashable]
 ) -> dict[Hashable, tuple[bytes, ...] | None]:
-    """The most common digests in each group of comparable holdings."""
+    """Return the most common digests in each group of comparable holdings."""
     groups: dict[Hashable, list[tuple[bytes, ...]]] = {}
     for record in records:
         groups.setdefault(group_of(record), []).append(record.digests)
-    return {group: _usual(digests) for group, digests in groups.items()}
+    return {group: _most_common(digests) for group, digests in groups.items()}
 
 
 def _digests(parts: Sequence[tuple[str, str, bytes]]) -> _Digests:
@@ -124,14 +138,14 @@ def _digests(parts: Sequence[tuple[str, str, bytes]]) -> _Digests:
 
 
 def _material_digest(key: Key) -> tuple[str, str, bytes]:
-    """A key's fingerprint: kind, defining vendor, digest."""
+    """Return a key's fingerprint as its kind, the vendor that defines it, and its digest."""
     if key.material:
         return (key.material.kind, key.material.by, key.material.digest)
     return _NO_DIGEST
 
 
 def _proof_digest(key: Key) -> tuple[str, str, bytes]:
-    """A key's proof: the operation that was used, and the digest of its result."""
+    """Return a key's proof as the operation that was used, no vendor, and the digest of the result."""
     if key.proof and key.proof.kind is ProofKind.DIGEST:
         return (key.proof.how, "", key.proof.value)
     return _NO_DIGEST
@@ -141,27 +155,32 @@ _NO_DIGEST = ("", "", b"")
 
 
 def _attributes_of_one(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[bool], tuple[str, ...]]:
-    """`usual_attributes` for holdings of one key."""
-    reported = [(holding[0].attributes, holding[0].unknown) for holding in holdings]
-    if reported.count(reported[0]) == len(reported):
-        return [True] * len(reported), ()
-    names = frozenset[str]().union(*(attributes for attributes, _ in reported)) - ignored
+    """Implement `usual_attributes` for holdings of one key, attribute by attribute.
+
+    A key's `attributes` are the names of those that are true, and `unknown` those that its token does not report.
+    """
+    reported_attributes = [(holding[0].attributes, holding[0].unknown) for holding in holdings]
+    if reported_attributes.count(reported_attributes[0]) == len(reported_attributes):
+        return [True] * len(reported_attributes), ()
+    names = frozenset[str]().union(*(attributes for attributes, _ in reported_attributes)) - ignored
     unusual_replicas: set[int] = set()
     drift = []
     for name in sorted(names):
         values = {
-            index: name in attributes for index, (attributes, unknown) in enumerate(reported) if name not in unknown
+            index: name in attributes
+            for index, (attributes, unknown) in enumerate(reported_attributes)
+            if name not in unknown
         }
-        usual = _usual(values.values())
-        differing_replicas = {index for index, value in values.items() if value != usual}
+        usual_value = _most_common(values.values())
+        differing_replicas = {index for index, value in values.items() if value != usual_value}
         if differing_replicas:
             drift.append(name)
             unusual_replicas |= differing_replicas
-    return [index not in unusual_replicas for index in range(len(reported))], tuple(drift)
+    return [index not in unusual_replicas for index in range(len(reported_attributes))], tuple(drift)
 
 
 def _attributes_of_many(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[bool], tuple[str, ...]]:
-    """`usual_attributes` for holdings of several keys, which are matched by their fingerprints.
+    """Implement `usual_attributes` for holdings of several keys, which are matched by their fingerprints.
 
     An attribute that one of the keys does not report is not compared.
     """
@@ -172,14 +191,16 @@ def _attributes_of_many(holdings: Sequence[Holding], ignored: frozenset[str]) ->
         for holding in holdings
     ]
     # Only holdings with the same fingerprints are compared with each other.
-    groups = [tuple(kind for kind, _ in parts) for parts in descriptions]
-    usual = {
-        group: _usual(parts for parts, other_group in zip(descriptions, groups, strict=True) if other_group == group)
+    groups = [tuple(fingerprint for fingerprint, _ in parts) for parts in descriptions]
+    usual_by_group = {
+        group: _most_common(
+            parts for parts, other_group in zip(descriptions, groups, strict=True) if other_group == group
+        )
         for group in {*groups}
     }
-    is_usual = [parts == usual[group] for parts, group in zip(descriptions, groups, strict=True)]
+    is_usual = [parts == usual_by_group[group] for parts, group in zip(descriptions, groups, strict=True)]
     if all(is_usual):
         return is_usual, ()
-    everywhere = frozenset.intersection(*(key.attributes for key in keys))
-    somewhere = frozenset[str]().union(*(key.attributes for key in keys))
-    return is_usual, tuple(sorted(somewhere - everywhere - left_out))
+    true_on_all = frozenset.intersection(*(key.attributes for key in keys))
+    true_on_any = frozenset[str]().union(*(key.attributes for key in keys))
+    return is_usual, tuple(sorted(true_on_any - true_on_all - left_out))

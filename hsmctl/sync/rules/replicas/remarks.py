@@ -1,4 +1,9 @@
-"""Remarks of a check that do not change the verdict: shared names, mismatched key pairs, HSMs that are nearly full."""
+"""Finds things in a comparison of HSMs or tokens that deserve a warning but do not change the verdict.
+
+These are keys that share class, id and label, RSA key pairs whose halves do not match, an HSM that is nearly full,
+session keys, which are not compared, and audit logs that cannot show whether a missing key is new. `sync check` prints
+them as warnings. A replica is one of the HSMs or tokens, and an `Inventory` is its keys.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ class RemarkKind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Remark:
-    """Something that a comparison of replicas noticed. Unlike a finding, it never changes the verdict."""
+    """One warning, with its sentence in `says`."""
 
     kind: RemarkKind
     says: str
@@ -34,14 +39,15 @@ class Remark:
 
 
 def remarks(report: Report) -> tuple[Remark, ...]:
-    """The remarks on a report. Key pairs are checked on the first readable replica only."""
-    return tuple(_remarks(report))
+    """Return the remarks on a report. Key pairs are checked on the first readable replica only."""
+    return tuple(_iter_remarks(report))
 
 
 def mismatched(keys: Iterable[Key]) -> tuple[Identity, ...]:
-    """Private RSA keys that do not belong to the public key with the same id (or label, if there is no id).
+    """Return the private RSA keys whose modulus differs from that of the public key with the same id.
 
-    Names can be shared, so a key is only checked if exactly one public key has this id or label.
+    Keys without an id are matched by label. Names can be shared, so a key is checked only if the public keys of its
+    name all have the same modulus.
     """
     public_digests: dict[bytes, set[bytes]] = {}
     private_digests: list[tuple[Identity, bytes]] = []
@@ -58,11 +64,11 @@ def mismatched(keys: Iterable[Key]) -> tuple[Identity, ...]:
     return tuple(identities)
 
 
-def _remarks(report: Report) -> Iterator[Remark]:
-    shared = tuple(row.identity for row in report.rows if row.shared > 1)
-    if shared:
+def _iter_remarks(report: Report) -> Iterator[Remark]:
+    ambiguous_identities = tuple(row.identity for row in report.rows if row.shared > 1)
+    if ambiguous_identities:
         says = "several keys have the same class, id and label: a program that searches for one can get any of them"
-        yield Remark(kind=RemarkKind.SHARED, says=says, keys=shared)
+        yield Remark(kind=RemarkKind.SHARED, says=says, keys=ambiguous_identities)
     inventories = [
         (reading.replica, reading.outcome.value) for reading in report.readings if isinstance(reading.outcome, Ok)
     ]
@@ -71,7 +77,7 @@ def _remarks(report: Report) -> Iterator[Remark]:
         if mismatched_keys := mismatched(first_inventory.keys):
             says = "the public key with the same id or label does not belong to this private key"
             yield Remark(kind=RemarkKind.PAIR, says=says, keys=mismatched_keys)
-    yield from _capacity(inventories)
+    yield from _capacity_remarks(inventories)
     if report.log_shortcoming and report.differences:
         says = f"a missing key may be new and still being copied: the audit logs {report.log_shortcoming}"
         yield Remark(kind=RemarkKind.AUDIT_LOG, says=says)
@@ -80,14 +86,14 @@ def _remarks(report: Report) -> Iterator[Remark]:
         yield Remark(kind=RemarkKind.SESSION, says=says)
 
 
-def _capacity(inventories: Sequence[tuple[Replica, Inventory]]) -> Iterator[Remark]:
-    """A remark on the fullest HSM, if it is nearly full."""
+def _capacity_remarks(inventories: Sequence[tuple[Replica, Inventory]]) -> Iterator[Remark]:
+    """Yield a remark for each limit, of all keys or of asymmetric keys, that the fullest HSM has nearly reached."""
     hsms = [(replica, inventory) for replica, inventory in inventories if replica.hsm_type]
     if not hsms:
         return
     replica, inventory = max(hsms, key=lambda hsm: _key_count(hsm[1]))
     hsm_limits = limits(replica.hsm_type)
-    asymmetric = sum(key.identity.object_class in _HALVES for key in inventory.keys)
+    asymmetric = sum(key.identity.object_class in _ASYMMETRIC_CLASSES for key in inventory.keys)
     for count, limit, noun in (
         (_key_count(inventory), hsm_limits.keys, "keys"),
         (asymmetric, hsm_limits.asymmetric, "asymmetric keys"),
@@ -97,7 +103,7 @@ def _capacity(inventories: Sequence[tuple[Replica, Inventory]]) -> Iterator[Rema
             yield Remark(kind=RemarkKind.CAPACITY, says=says)
 
 
-_HALVES = (ObjectClass.PUBLIC, ObjectClass.PRIVATE)
+_ASYMMETRIC_CLASSES = (ObjectClass.PUBLIC, ObjectClass.PRIVATE)
 
 
 def _key_count(inventory: Inventory) -> int:
@@ -107,5 +113,5 @@ def _key_count(inventory: Inventory) -> int:
 
 
 def _name(identity: Identity) -> bytes:
-    """The name that both keys of a pair share: the id, or the label if there is no id."""
+    """Return the name that both keys of a pair share: the id, or the label if there is no id."""
     return identity.key_id or identity.label

@@ -1,4 +1,10 @@
-"""One inventory of a replica from those of several crypto users. PKCS#11 shows no owner and no key reference."""
+"""Merges the keys that several crypto users see on one HSM or token (a replica) into one inventory.
+
+Each login shows only that user's keys, shared keys and public keys, so the listings overlap. PKCS#11 shows neither an
+owner nor a key reference, so keys are matched by all their values, and identical keys are counted. If one user sees a
+key once and another sees it twice, the inventory has it twice. The replica's own user, the one configured for it,
+always comes first.
+"""
 
 from __future__ import annotations
 
@@ -15,40 +21,43 @@ NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
 
 
 def joined(inventory: Inventory, keys_by_user: Mapping[str, tuple[Key, ...]]) -> Inventory:
-    """The inventory with the keys of these users, its own first. A public or shared key is in it once."""
+    """Return the inventory with the keys of these users. A public or shared key is in it only once."""
     keys = tuple(key for _, added_keys in additions(keys_by_user) for key in added_keys)
     return replace(inventory, keys=keys, keys_by_user=keys_by_user)
 
 
 def additions(keys_by_user: Mapping[str, tuple[Key, ...]]) -> Iterator[tuple[str, list[Key]]]:
-    """Each user with the keys that no user before it sees."""
-    seen: Counter[Key] = Counter()
+    """Yield each user with the keys that no user before it sees. Keys are compared without their proofs."""
+    earlier_counts: Counter[Key] = Counter()
     for user, keys in keys_by_user.items():
-        own: Counter[Key] = Counter()
+        user_counts: Counter[Key] = Counter()
         added_keys = []
         for key in keys:
             plain_key = key.answering(None)
-            own[plain_key] += 1
-            if own[plain_key] > seen[plain_key]:
+            user_counts[plain_key] += 1
+            if user_counts[plain_key] > earlier_counts[plain_key]:
                 added_keys.append(key)
-        seen |= own
+        earlier_counts |= user_counts
         yield user, added_keys
 
 
 def without_users(reading: Reading, users: Collection[str]) -> Reading:
-    """The reading without the keys that only these users see; the replica's own user stays."""
+    """Return the reading without the keys that only these users see. The replica's own user always stays."""
     if not isinstance(reading.outcome, Ok):
         return reading
     inventory = reading.outcome.value
     own_user, *further_users = inventory.users
     if not any(user in users for user in further_users):
         return reading
-    kept = {user: keys for user, keys in inventory.by_user.items() if user == own_user or user not in users}
-    return Reading(reading.replica, Ok(joined(inventory, kept)))
+    kept_keys = {user: keys for user, keys in inventory.by_user.items() if user == own_user or user not in users}
+    return Reading(reading.replica, Ok(joined(inventory, kept_keys)))
 
 
 def key_count(replica: Replica, inventory: Inventory) -> int:
-    """The number of token keys, counted as the replica's total or else as AWS counts them."""
+    """Return the number of token objects in an inventory, counted like the total that it will be compared with.
+
+    A single HSM's own total includes every object. AWS's count for a cluster is taken to have only keys.
+    """
     token_keys = (key for key in inventory.keys if not key.session)
     if replica.is_single_hsm:
         return sum(1 for _ in token_keys)
