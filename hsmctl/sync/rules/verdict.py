@@ -20,7 +20,7 @@ class SyncVerdict(OpenScale):
     INCOMPLETE = "incomplete", Mark.UNREADABLE, Level.WARNING, ExitCode.PARTIAL
     """No difference is known, but something could not be checked, or keys are still being copied."""
     UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
-    """Nothing could be read."""
+    """Neither keys nor users could be read."""
     PARKED = "parked", Mark.UNPROVEN
     """The cluster has no HSM on purpose, so nothing was compared."""
     NO_DIFFERENCE_SEEN = "no difference seen", Mark.REPORTED
