@@ -1,4 +1,9 @@
-"""Entry point of `hsmctl` and `python -m hsmctl`: prints the version quickly and turns signals into exit codes."""
+"""The entry point of `hsmctl` and `python -m hsmctl`.
+
+It prepares the process (signals, standard streams, garbage collection), passes the arguments to `hsmctl.app.root.run`,
+and exits with the code that this returns. The version is printed before the command tree is imported, so that it
+appears quickly.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,7 @@ from types import FrameType
 
 from hsmctl import __version__
 
-_BEGAN = time.monotonic()
+_LOADED_AT = time.monotonic()
 
 
 def main() -> None:
@@ -34,12 +39,12 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Characters that the terminal's encoding lacks are escaped instead of raising an error.
         sys.stdout.reconfigure(errors="backslashreplace")
-    _name_unknown_user()
+    _set_variables_for_unknown_user()
     gc.set_threshold(50_000)  # with the default of 700, collections take a tenth of the time of a long list
     try:
         from hsmctl.app.root import run
 
-        code = run(sys.argv[1:], age=_age)
+        code = run(sys.argv[1:], age=_process_age)
         gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
         _exit(code)
     except KeyboardInterrupt:
@@ -53,6 +58,7 @@ def main() -> None:
 
 
 def _exit(code: int) -> None:
+    """Exit with this code, in a way that is safe while daemon threads are still running."""
     if sys.version_info < (3, 13):
         atexit.register(_skip_teardown_under_threads, code)
     sys.exit(code)
@@ -78,8 +84,11 @@ def _skip_teardown_under_threads(code: int) -> None:
     os._exit(code)
 
 
-def _name_unknown_user() -> None:
-    """Containers run under user ids that the system does not know. Python and paramiko then need these variables."""
+def _set_variables_for_unknown_user() -> None:
+    """Set LOGNAME and HOME if the user id has no entry in the password database.
+
+    Containers often run under such an id. Python and paramiko then need these variables.
+    """
     import pwd
 
     try:
@@ -100,17 +109,21 @@ def interrupt(_: int, frame: FrameType | None) -> None:
 
 
 def _interrupt_again() -> None:
+    """Send SIGINT to this process again after a millisecond, when the import may have finished."""
     time.sleep(0.001)
     os.kill(os.getpid(), signal.SIGINT)
 
 
-def _age() -> float:
-    """Seconds since this process started; where the system does not report that, since this module was loaded."""
+def _process_age() -> float:
+    """Return the seconds since this process started.
+
+    Where the system does not report that, return the seconds since this module was loaded.
+    """
     try:
         fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
         return time.clock_gettime(time.CLOCK_BOOTTIME) - int(fields[19]) / os.sysconf("SC_CLK_TCK")
     except (AttributeError, OSError):
-        return time.monotonic() - _BEGAN
+        return time.monotonic() - _LOADED_AT
 
 
 if __name__ == "__main__":

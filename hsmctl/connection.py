@@ -1,7 +1,12 @@
-"""One context, opened as far as it is used: AWS, stored state, client hosts, tokens and secrets.
+"""Gives commands and services their access to AWS, stored state, client hosts, tokens and secrets.
 
-A command asks the connection for a service, and a service asks it for whatever it needs. Each part is imported when it
-is first used, because boto3, paramiko and SQLite take long to load. Tests put fakes in the place of the outside.
+A `Connection` belongs to one context, which is a named group of settings in the configuration file, as in kubectl. A
+command gets a service with `connection.use(Class)`, and the service takes whatever it needs from the connection. Each
+part is imported and opened when it is first used, because boto3, paramiko and SQLite take long to load.
+
+A replica is one place where keys can be read separately: a PKCS#11 token, or a single HSM in the lab, which is hsmctl's
+emulation of CloudHSM. A cluster without an entry under `tokens` has an implied token: CloudHSM's PKCS#11 library on one
+of its client hosts. A source says where a secret is read from, such as a file, Secrets Manager or a prompt.
 """
 
 from __future__ import annotations
@@ -70,47 +75,53 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _CLI_LOGIN_SECONDS = 160.0
-"""How long one login through cloudhsm-cli keeps the user's next one waiting: a refusal must be known before it."""
+"""How long a login through cloudhsm-cli can delay the next login of the same user. Logins take turns, so that a refused
+password is known before it is tried again."""
 
 
 @dataclass
 class Connection:
-    """One context, opened as far as it is used."""
+    """The access to everything in one context; each part is opened when it is first used."""
 
     settings: Settings
     ask: Callable[[Prompt], Secret]
-    """Prompts for a secret; each front end has its own way."""
+    """Prompts for a secret. The command line and the terminal UI each supply their own function."""
     break_glass: str = ""
     """The operator's reason for changing a protected context in this run."""
     passwords: SecretCache = field(default_factory=SecretCache, repr=False)
-    """The passwords that reading needs."""
+    """The cache of the passwords that read-only commands need."""
     answers: SecretCache = field(default_factory=SecretCache, repr=False)
-    """Secrets typed for a change; the UI forgets them when the change has ended."""
+    """The cache of the secrets that were entered for a change. The UI clears it when the change has ended."""
     known_password: Callable[[str, str], Source | None] | None = field(default=None, repr=False)
-    """Finds, by cluster id and user, a password that need not be typed although the context does not name it."""
+    """Given a cluster id and a user, returns the source of a password that the context does not name. Such a password
+    need not be typed. The function returns None if it knows no source."""
     outside: dict[Callable[..., Any], Any] = field(default_factory=dict, repr=False)
-    """Adapters that stand in for those of these classes; tests give fakes."""
+    """Adapters that `use` returns instead of creating them, by class. Tests put their fakes here."""
     named_hosts: dict[str, str] = field(default_factory=dict, init=False, repr=False)
-    """The only client host through which this command works on a cluster, by the cluster's id."""
+    """By cluster id, the only client host that this command may use for the cluster; see `use_host`."""
     skip_notices: SkipNotices = field(default_factory=SkipNotices, init=False, repr=False)
+    """Collects the notices about client hosts that were skipped because they did not work."""
     _parts: dict[Callable[..., Any], Any] = field(default_factory=dict, init=False, repr=False)
+    """The services and adapters that `use` has created, by class."""
     _user: Login | None = field(default=None, init=False, repr=False)
+    """The crypto user that `as_user` has set for all tokens; None if the settings decide."""
     _cluster_names: dict[str, str] = field(default_factory=dict, init=False, repr=False)
     """The Name tags of the clusters whose settings were asked for, by id."""
 
     def use(self, kind: Callable[..., T]) -> T:
-        """Return this connection's service or adapter of a class, and make it at the first request.
+        """Return this connection's instance of a service or adapter class, and create it on first use.
 
-        It is made from the connection; an adapter that also serves without one has a class method `of` for that.
+        The class is called with the connection. An adapter that also works without a connection has a class method
+        `of`, which is called instead.
         """
-        parts = self.outside if kind in self.outside else self._parts
-        if kind not in parts:
-            parts.setdefault(kind, getattr(kind, "of", kind)(self))
-        part: T = parts[kind]
-        return part
+        instances = self.outside if kind in self.outside else self._parts
+        if kind not in instances:
+            instances.setdefault(kind, getattr(kind, "of", kind)(self))
+        instance: T = instances[kind]
+        return instance
 
     def use_settings(self, settings: Settings) -> None:
-        """Go on with other hosts or users; what was made from the old ones is made again."""
+        """Switch to other settings, and drop the services and adapters that depend on the old ones."""
         outdated = ["surroundings", "libraries"]
         if (settings.context.clients, settings.context.ssh_config) != (self.context.clients, self.context.ssh_config):
             outdated += ["hosts", "consoles", "console", "clients"]
@@ -120,64 +131,73 @@ class Connection:
             vars(self).pop(name, None)
 
     def use_new_settings(self, new: NewSettings | None) -> None:
-        """Go on with the settings of a plan."""
+        """Apply the settings that a plan adds to the context, without saving them."""
         from hsmctl.change.saving import context_with
 
         self.use_settings(replace(self.settings, context=context_with(self.context, new)))
 
     def with_new_settings(self, new: NewSettings | None) -> Connection:
-        """Return the same connection as it is with the settings of a plan, whether or not they are saved."""
+        """Return a copy of this connection with the settings that a plan adds, saved or not."""
         if new is None:
             return self
         _ = self.clients, self.consoles  # made now, so that both use the same connections to hosts
-        twin = copy(self)
-        twin.use_new_settings(new)
-        return twin
+        clone = copy(self)
+        clone.use_new_settings(new)
+        return clone
 
     def as_user(self, user: Login) -> Connection:
-        """Return the same connection for services that log in to every token as this crypto user."""
-        twin = copy(self)
-        twin._parts = {}
-        twin._user = user
-        return twin
+        """Return a copy of this connection whose services log in to every token as this crypto user."""
+        clone = copy(self)
+        clone._parts = {}
+        clone._user = user
+        return clone
 
     def for_change(self) -> Connection:
-        """Return the same connection for the services of one change, which keep what is typed for it to themselves."""
-        twin = copy(self)
-        twin._parts = {}
-        twin.answers = self.answers.copy()
+        """Return a copy of this connection for one change, with its own cache of entered secrets."""
+        clone = copy(self)
+        clone._parts = {}
+        clone.answers = self.answers.copy()
         if self.context.clients:
-            twin.hosts = self.hosts  # it keeps its SSH connections open
-        return twin
+            clone.hosts = self.hosts  # it keeps its SSH connections open
+        return clone
 
     def use_host(self, cluster_id: str, host: str) -> None:
-        """Work on a cluster only through this client host; a connection that this one is a copy of is not affected."""
+        """Use only this client host for a cluster from now on.
+
+        If this connection is a copy, the original is not affected.
+        """
         self.named_hosts = {**self.named_hosts, cluster_id: host}
         for name in ("console", "libraries", "tokens"):  # they ask the connection that made them for its hosts
             vars(self).pop(name, None)
 
     def for_one_reading(self) -> Connection:
-        """Return a connection for many reads at one moment: it asks AWS each question once, and changes nothing."""
+        """Return a copy of this connection that caches AWS's answers, for many reads at one moment.
+
+        The copy must not be used for changes.
+        """
         from hsmctl.aws.account import Account
 
         _ = self.clients, self.consoles  # made now, so that both use the same connections to hosts
-        twin = copy(self)
-        twin._parts = {}
-        vars(twin).pop("console", None)  # it asks the account
-        twin.account = Account(lambda: self.aws, self.context)
-        twin.account.keep_answers()
-        return twin
+        clone = copy(self)
+        clone._parts = {}
+        vars(clone).pop("console", None)  # it asks the account
+        clone.account = Account(lambda: self.aws, self.context)
+        clone.account.keep_answers()
+        return clone
 
     @property
     def context(self) -> Context:
-        """Return the context in force."""
+        """Return the context that this connection currently uses."""
         return self.settings.context
 
     def context_of(self, cluster: Cluster | str | None) -> Context:
         """Return the context with the users, passwords, CA file and client hosts of one cluster.
 
-        A text is the cluster's id, or the name of a cluster that has yet to be created. Without a cluster it is the
-        context as written. AWS is asked for the Name tag of an id once, and only if a setting depends on it.
+        AWS is asked for the Name tag of an id once, and only if a setting depends on the tag.
+
+        Args:
+            cluster: A cluster, its id, or the name of a cluster that has yet to be created. With None, the context is
+                returned as it is written in the file.
         """
         if not cluster:
             return self.context
@@ -204,7 +224,12 @@ class Connection:
             raise Conflict(error.what, why, fix) from error
 
     def host_names(self, cluster: Cluster | str | None, among: Iterable[str] | None = None) -> tuple[str, ...]:
-        """Return a cluster's client hosts in the context's order; by default only those with cloudhsm-cli."""
+        """Return the names of a cluster's client hosts, in the context's order.
+
+        Args:
+            among: The hosts to choose from. By default these are the hosts with cloudhsm-cli, or only the host that
+                `use_host` has set.
+        """
         if among is None:
             if cluster and _id_of(cluster) in self.named_hosts:
                 return (self.named_hosts[_id_of(cluster)],)
@@ -251,12 +276,13 @@ class Connection:
         )
 
     def _check_lab_runs(self) -> None:
+        """Raise an error if the context uses the lab and the lab is not running."""
         if self.context.kind is ContextKind.LAB:
             check_lab_runs(self.settings.lab_home)
 
     @property
     def aws_requests(self) -> int:
-        """Count the requests sent to AWS, without opening the session, which tokens alone do not need."""
+        """Return the number of requests sent to AWS, without opening a session if there is none."""
         if "aws" in vars(self):
             return self.aws.requests
         return 0
@@ -321,18 +347,22 @@ class Connection:
 
     @cached_property
     def initializations(self) -> InitializationStore:
-        """Return how far the initializations of clusters have come."""
+        """Return the store that records the progress of each cluster's initialization."""
         return self.state.initializations
 
     @cached_property
     def breaker(self) -> FileBreaker:
-        """Return the record of refused PINs, which keeps them from being tried again."""
+        """Return the failed-login guard, which records refused PINs so that they are not tried again."""
         from hsmctl.token.io.pin_breaker import FileBreaker
 
         return FileBreaker(self.settings.state_folder, self.clock)
 
     def login_gate(self, breaker: FileBreaker) -> LoginGate:
-        """Return the gate that stops a login whose password was refused before in the team, or whose user KMS uses."""
+        """Return a function that makes the context manager in which each login must run.
+
+        It stops a login with a password that was refused before, also on another machine of the team, and a login as
+        kmsuser while KMS uses that user.
+        """
         from hsmctl.host.rules.user import KMS_USER
 
         def gate(replica: Replica, login: Login, deadline: float) -> AbstractContextManager[None]:
@@ -355,7 +385,10 @@ class Connection:
 
     @cached_property
     def surroundings(self) -> Surroundings:
-        """Return what the names in plans mean on this machine and in this context."""
+        """Return the object that resolves the names in a plan, such as those of hosts and tokens.
+
+        The same name can mean something else on another machine or in another context.
+        """
         from hsmctl.change.surroundings import Surroundings
         from hsmctl.host.io.context_meanings import ContextMeanings
         from hsmctl.state.local_state import LocalState
@@ -370,7 +403,7 @@ class Connection:
 
     @cached_property
     def hosts(self) -> HostConnections:
-        """Return the client hosts of the context, and this machine."""
+        """Return the connections to the context's client hosts and to this machine."""
         from hsmctl.host.io.client_hosts import HostConnections
         from hsmctl.host.io.shared_hosts import IDLE_SECONDS
         from hsmctl.host.io.ssh_config import SshAddress
@@ -401,7 +434,7 @@ class Connection:
 
     @cached_property
     def host_choice(self) -> HostChoice:
-        """Return the service that goes on to a cluster's next client host if one does not work."""
+        """Return the service that falls back to a cluster's next client host if one does not work."""
         from hsmctl.host.host_choice import HostChoice
 
         def remember(cluster_id: str, host: str, says: str) -> None:
@@ -422,7 +455,7 @@ class Connection:
 
     @cached_property
     def clients(self) -> HostClients:
-        """Return the set-up of the CloudHSM client on the client hosts."""
+        """Return the adapter for the installation and configuration of the Client SDK on client hosts."""
         from hsmctl.host.io.client_setup import HostClients
 
         return HostClients(self.hosts, self.context.clients, self.clock)
@@ -436,10 +469,10 @@ class Connection:
 
     @cached_property
     def tokens(self) -> Tokens:
-        """Return the adapter that opens tokens over every transport.
+        """Return the adapter that opens PKCS#11 tokens, on this machine or on a client host.
 
-        A cluster's library must be configured for that cluster. The client hosts are then asked whether the user is
-        locked.
+        Before a login to a cluster, it checks that the library is configured for that cluster, and asks a client host
+        whether the user is locked.
         """
         from hsmctl.host.login_check import LockedUserCheck
         from hsmctl.token.io.agent_tokens import Tokens
@@ -457,6 +490,7 @@ class Connection:
             return self.hosts.remote(name, deadline)
 
         def locate(replica: Replica, deadline: float, start: StartLibrary, stack: ExitStack) -> StartedLibrary:
+            """Start the replica's PKCS#11 library; for an implied token, first find a host that has it."""
             if replica.is_single_hsm or not replica.known_cluster_id:
                 return start(LibrarySetup(replica=replica), stack)
             if not replica.is_implied:
@@ -488,7 +522,7 @@ class Connection:
 
     @property
     def poll_interval(self) -> float:
-        """Return the most seconds between two looks at a change that takes its time."""
+        """Return the longest pause, in seconds, between two polls of a slow change."""
         return self.context.conveniences.poll_seconds
 
     @property
@@ -508,7 +542,14 @@ class Connection:
         warnings: tuple[str, ...] = (),
         cost: str = "",
     ) -> Plan:
-        """Return a plan about resources of this account and region, made now; the playbook of `noun` runs its steps."""
+        """Return a plan for this account and region, dated now.
+
+        A plan describes a change as data. If there is a cluster, its current state is listed as the first precondition.
+
+        Args:
+            noun: Selects the playbook, which has the functions that run the steps.
+            subject: The name of what the plan changes, such as a token or a client host.
+        """
         from hsmctl.change.rules.plan import Plan, Precondition
 
         cluster_id = None
@@ -531,11 +572,18 @@ class Connection:
         )
 
     def lab_connection(self) -> Connection:
-        """Return a connection to the lab, whose context a started lab has written."""
+        """Return a new connection to the lab, with the context that the lab wrote when it started."""
         return Connection(load_lab_context(self.settings), self.ask)
 
     def replica(self, name: str, cluster_id: str | None, user: str = "") -> Replica:
-        """Find the replica of this name, among the context's tokens or in a cluster; `user` is a crypto user."""
+        """Find the replica that a plan names, among the context's tokens or in a cluster.
+
+        Raises Conflict if the replica no longer exists, or now belongs to another cluster.
+
+        Args:
+            cluster_id: The cluster for which the plan was made; None for a token without a cluster.
+            user: The crypto user to log in as; empty for the user that the settings name.
+        """
         if cluster_id is None or any(entry.name == name for entry in self.context.tokens):
             replicas = self.token_replicas()
         elif name == cluster_id:
@@ -580,12 +628,14 @@ class Connection:
         raise no_token_error(self.context, cluster.cluster_id, no_entry(cluster.cluster_id))
 
     def key_replicas(self, cluster: Cluster, user: str = "") -> tuple[Replica, ...]:
-        """Return where key work on a cluster is done: its `replicas`, or its implied token if it has no entry.
+        """Return the replicas that key commands use for a cluster.
 
-        `user` is a crypto user that was chosen instead of the cluster's; the caller gives it to the replicas.
+        These are the lab's HSMs, or the cluster's entries under `tokens`, or else its implied token.
 
-        Raises:
-            HsmctlError: the cluster has no entry, and no client host or no crypto user.
+        Raises HsmctlError if the cluster has no entry, and no client host or no crypto user.
+
+        Args:
+            user: A crypto user that was chosen instead of the cluster's own. The caller must set it on the replicas.
         """
         from hsmctl.token.replicas import cluster_tokens, missing_setting
 
@@ -598,6 +648,7 @@ class Connection:
         return entries or (self._implied_token(cluster.cluster_id, user),)
 
     def _implied_token(self, cluster_id: str, user: str) -> Replica:
+        """Return the cluster's implied token, or raise an error that names the missing setting."""
         from hsmctl.token.replicas import missing_setting, no_token_error
         from hsmctl.token.rules.replica import Replica
 
@@ -636,18 +687,18 @@ class Connection:
         )
 
     def login(self, replica: Replica) -> Login:
-        """Return the crypto user of a replica, its password read from where the context says."""
+        """Return the crypto user of a replica with its password, read from the configured source."""
         if self._user is not None:
             return self._user
         if replica.user:
             return self._cluster_login(replica.user, replica.cluster_id)
-        owner = self.login_entry(replica)
-        source = owner.password or Source(SourceKind.PROMPT)
-        if owner.user and source.in_aws:  # the username in a secret is compared with this name
-            name = owner.user
+        entry = self.login_entry(replica)
+        source = entry.password or Source(SourceKind.PROMPT)
+        if entry.user and source.in_aws:  # the username in a secret is compared with this name
+            name = entry.user
         else:
             name = self.login_name(replica)
-        return _login(owner.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
+        return _login(entry.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
 
     def _cluster_login(self, user: str, cluster_id: str) -> Login:
         """Return the login of any crypto user of a cluster, and ask for a password that no setting names."""
@@ -661,25 +712,28 @@ class Connection:
         return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def login_name(self, replica: Replica) -> str:
-        """Return the name under which a replica's typed password is reused; unrelated tokens never share it."""
-        owner = self.login_entry(replica)
+        """Return the name under which the typed password of a replica is cached.
+
+        Unrelated tokens never get the same name, so a password is never sent to the wrong token.
+        """
+        user_settings = self.login_entry(replica)
         context = self.context
-        name = owner.user or replica.name
-        if isinstance(owner, Context):
+        name = user_settings.user or replica.name
+        if isinstance(user_settings, Context):
             return name
         cluster_or_token = replica.cluster_id or replica.name
         if name == context.user:
             # The bare name is that of the context's own user, on the context's clusters.
             is_ambiguous = replica.cluster_id not in (context.clusters or {cluster_or_token})
         else:
-            same_name = [entry for entry in context.tokens if (entry.user or entry.name) == name]
-            is_ambiguous = len({entry.cluster or entry.name for entry in same_name}) > 1
+            namesakes = [entry for entry in context.tokens if (entry.user or entry.name) == name]
+            is_ambiguous = len({entry.cluster or entry.name for entry in namesakes}) > 1
         if is_ambiguous:
             return f"{name} on {cluster_or_token}"
         return name
 
     def login_entry(self, replica: Replica) -> Context | TokenEntry:
-        """Return the settings that name the crypto user of a replica: its token's, else its cluster's."""
+        """Return the settings that name a replica's crypto user: the token's entry, else the context."""
         for entry in self.context.tokens:
             if entry.name == replica.name and not (entry.password and is_template(entry.password)):
                 return entry
@@ -694,7 +748,10 @@ class Connection:
         return _login(entry.user, self.secret(entry.password, Prompt(PromptKind.PASSWORD, entry.user), cluster))
 
     def _checking_entry(self, cluster: Cluster | str | None) -> Context | TokenEntry:
-        """Return the settings that name the crypto user of a cluster: its own, else those of one of its tokens."""
+        """Return the settings that name the crypto user that checks a cluster's keys.
+
+        That is the cluster's context if it has a user, and otherwise the first of the cluster's tokens that has one.
+        """
         context = self.context_of(cluster)
         if context.user or not cluster:
             return context
@@ -702,7 +759,7 @@ class Connection:
         return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
 
     def checking_source(self, cluster_id: str, user: str) -> Source | None:
-        """Return where a listing of a cluster's keys reads the password of a crypto user; None if no setting says."""
+        """Return the source of a crypto user's password for listing keys; None if no setting names one."""
         context = self.context_of(cluster_id)
         entry = self._checking_entry(cluster_id)
         if user.lower() == entry.user.lower() and entry.password:
@@ -710,8 +767,8 @@ class Connection:
         tokens = [
             token for token in context.tokens if (token.cluster, token.user.lower()) == (cluster_id, user.lower())
         ]
-        stored = (token.password for token in tokens if is_stored(token.password))
-        return context.passwords.get(user.lower()) or next(stored, None)
+        stored_sources = (token.password for token in tokens if is_stored(token.password))
+        return context.passwords.get(user.lower()) or next(stored_sources, None)
 
     def named_crypto_users(self, cluster_id: str) -> tuple[str, ...]:
         """Return the crypto user that checks a cluster's keys and its `crypto_users`, in lower case."""
@@ -722,7 +779,7 @@ class Connection:
         return tuple(dict.fromkeys(map(str.lower, names)))
 
     def user_login(self, cluster_id: str, user: str) -> Login:
-        """Return a crypto user that lists a cluster's keys; a password that no setting names is asked for."""
+        """Return the login of a crypto user for listing keys; prompt if no setting names the password."""
         checking_user = self._checking_entry(cluster_id).user
         if user == checking_user.lower():
             user = checking_user  # a typed password is kept under the name as it is written
@@ -730,13 +787,19 @@ class Connection:
         return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """Return the secret from its source, read once in a run; a typed one is asked for once for each cluster."""
+        """Return a secret from its source, which is read once in a run.
+
+        A secret that must be typed is asked for once for each cluster.
+        """
         return self._read_once(self.passwords, source, prompt, cluster)
 
     def asked(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """Return a secret that is read once for each change: from where the cluster's password is kept, else typed.
+        """Return a secret that a change needs: the stored password if there is one, else a typed one.
 
-        The cluster is None only for a secret that belongs to none, such as the passphrase of a key file.
+        The secret is read once for each change.
+
+        Args:
+            cluster: None only for a secret that belongs to no cluster, such as the passphrase of a key file.
         """
         source = None
         if prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD):
@@ -746,34 +809,34 @@ class Connection:
                 source = context.password
         secret = self._read_once(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
         if is_stored(source):
-            _check_without_user(prompt.owner, secret)
+            _refuse_whole_pin(prompt.owner, secret)
         return secret
 
     def carry_answers(self, name: str, cluster_id: str) -> None:
-        """Keep the secrets that were typed for a cluster before it was created, now under its id."""
-        self.answers.move(_typed_for(name), _typed_for(cluster_id))
-        self.passwords.move(_typed_for(name), _typed_for(cluster_id))
+        """Move the secrets that were typed for a planned cluster from its name to its new id."""
+        self.answers.move(_prompt_source_for(name), _prompt_source_for(cluster_id))
+        self.passwords.move(_prompt_source_for(name), _prompt_source_for(cluster_id))
 
     def keep_password(self, user: str, cluster_id: str, password: Secret) -> None:
-        """Log a crypto user in with the password that was just typed for it, without another prompt."""
+        """Cache a crypto user's password that was just typed, so that its login needs no prompt."""
         self.passwords.forget_refused()
-        self.passwords.of(_typed_for(cluster_id), Prompt(PromptKind.PASSWORD, user), lambda _: password)
+        self.passwords.of(_prompt_source_for(cluster_id), Prompt(PromptKind.PASSWORD, user), lambda _: password)
 
     def _read_once(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """Read a secret once. What is typed for one cluster is never used for another."""
+        """Read a secret, or take it from the cache. A secret typed for one cluster is never used for another."""
         if is_template(source):
             why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
             raise UsageError(prompt, why, set_token_cluster())
         if source.kind is SourceKind.FD:  # it can be read only once, for checks and changes alike
             return self.passwords.of(source, prompt, self.ask)
         if source.kind is not SourceKind.PROMPT or not cluster:
-            return cache.of(source, prompt, self._asker(source))
+            return cache.of(source, prompt, self._secret_reader(source))
         cluster_id = _id_of(cluster)
         is_existing = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
-        if is_existing and self.known_password and (known := self.known_password(cluster_id, prompt.owner)):
-            return cache.of(known, prompt, self.ask)
+        if is_existing and self.known_password and (known_source := self.known_password(cluster_id, prompt.owner)):
+            return cache.of(known_source, prompt, self.ask)
         return cache.of(
-            _typed_for(cluster_id), prompt, lambda _: self.ask(self._prompt_with_cluster(prompt, cluster_id))
+            _prompt_source_for(cluster_id), prompt, lambda _: self.ask(self._prompt_with_cluster(prompt, cluster_id))
         )
 
     def _prompt_with_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
@@ -788,7 +851,8 @@ class Connection:
             return prompt
         return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)
 
-    def _asker(self, source: Source) -> Callable[[Prompt], Secret]:
+    def _secret_reader(self, source: Source) -> Callable[[Prompt], Secret]:
+        """Return the function that a cache calls for a missing secret: it prompts, or reads from AWS."""
         if not source.in_aws:
             return self.ask
         from hsmctl.aws.secrets import AwsPassword
@@ -802,17 +866,16 @@ class Connection:
         return read_from_aws
 
     def check_may_write(self) -> str | None:
-        """Refuse a change that the context forbids; else the reason given for changing a protected context, if any.
+        """Refuse a change that the context forbids, and return the break-glass reason or None.
 
-        Raises:
-            Denied: no context is chosen, or it is read-only, or it is protected and no reason was given.
+        Raises Denied if no context is chosen, or it is read-only, or it is protected and no reason was given.
         """
         check_may_write(self.context, self.break_glass)
         return self.break_glass or None
 
 
 class Service:
-    """One subject of an area, with the connection it works on; `Connection.use` makes it."""
+    """The base class of all services. A service holds only its connection; `Connection.use` creates it."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -823,7 +886,7 @@ class Service:
 
     @property
     def context(self) -> Context:
-        """Return the context in force."""
+        """Return the context that the connection currently uses."""
         return self.connection.context
 
     @property
@@ -853,7 +916,7 @@ class Service:
 
 
 def is_stored(password: Source | None) -> bool:
-    """Return whether a password can be read without somebody who types it."""
+    """Return whether a password can be read without a prompt."""
     return password is not None and password.kind is not SourceKind.PROMPT
 
 
@@ -863,26 +926,25 @@ def _id_of(cluster: Cluster | str) -> str:
     return cluster.cluster_id
 
 
-def _typed_for(cluster: str) -> Source:
-    """Return the source under which the secrets that were typed for a cluster are kept."""
+def _prompt_source_for(cluster: str) -> Source:
+    """Return the cache key for the secrets that were typed for a cluster, given its id or name."""
     return Source(SourceKind.PROMPT, (cluster,))
 
 
 def _login(user: str, password: Secret) -> Login:
-    """Return the crypto user with its password.
+    """Return the login of a crypto user with this password.
 
-    Raises:
-        UsageError: as `_check_without_user`.
+    Raises UsageError if there is a user and the password looks like a whole PIN, `user:password`.
     """
     from hsmctl.token.login import Login
 
     if user:
-        _check_without_user(user, password)
+        _refuse_whole_pin(user, password)
     return Login(user, password)
 
 
-def _check_without_user(user: str, password: Secret) -> None:
-    """Refuse a whole PIN of PKCS#11, `user:password`, which would cost a login attempt."""
+def _refuse_whole_pin(user: str, password: Secret) -> None:
+    """Refuse a password that looks like a whole PIN, `user:password`; it would waste a login attempt."""
     if password.reveal().startswith(f"{user}:"):
         why = f"not used, because it begins with '{user}:' and hsmctl adds the user name itself"
     elif ":" in password.reveal():

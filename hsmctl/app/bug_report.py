@@ -1,6 +1,8 @@
-"""Errors that no command expects: those of this machine, and bugs.
+"""Converts unexpected exceptions into errors that an operator can act on.
 
-The traceback of a bug is written to a private file of the state folder, without secrets or values of variables.
+`app/root.py` passes every exception that is not an `HsmctlError` here. It is either a problem of this machine, such as
+a full disk, or a bug. The traceback of a bug is written to a private file in the state folder, without secrets or the
+values of variables.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ _EXHAUSTED = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EIO)
 
 
 def machine_error(error: Exception) -> HsmctlError | None:
-    """The error as one of this machine, such as a full disk or a read-only folder; None if it is a bug."""
+    """Return an error for a problem of this machine, such as a full disk; None if the exception is a bug."""
     if not isinstance(error, OSError):
         return None
     what = str(error.filename or "this machine")
@@ -40,7 +42,11 @@ def machine_error(error: Exception) -> HsmctlError | None:
 
 
 def bug_report(bug: Exception, environ: Mapping[str, str], say: Callable[[str], None]) -> HsmctlError:
-    """The bug as an error that names the file of its traceback; if it cannot be written, the traceback is printed."""
+    """Write the traceback of a bug to a file, and return an error that names the file.
+
+    Args:
+        say: Prints one line. It gets the traceback if the file cannot be written.
+    """
     from hsmctl.base.settings.loader import folders
 
     text = redacted("".join(traceback.format_exception(bug)))

@@ -1,4 +1,8 @@
-"""The check of a cluster's client hosts, for `status`, which cannot import `access`."""
+"""Checks the client hosts of a cluster on behalf of the package `status`.
+
+The check itself is in the package `access`, which `status` may not import. The command's session therefore carries
+`check_clients` as a function.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +19,21 @@ if TYPE_CHECKING:
 def check_clients(
     connection: Connection, cluster: Cluster, seconds: float
 ) -> dict[str, Outcome[tuple[ClientFinding, ...]]]:
-    """Check the hosts of a cluster, by name. One that serves another cluster counts only if this one lists it."""
+    """Check the client hosts of a cluster, and return the findings or the error of each by its name.
+
+    A host that is configured for another cluster is left out, unless the settings of this cluster list it.
+
+    Args:
+        seconds: The time limit of the check.
+    """
     from hsmctl.access.client_checks import OTHER_CLUSTER, ClientChecks
     from hsmctl.net.expected_clients import ExpectedClients
 
     hosts = connection.host_names(cluster, connection.clients.names())
     outcomes = dict(connection.use(ClientChecks).check(cluster, hosts, seconds=seconds, connect=True))
-    own_outcomes = {}
+    relevant_outcomes = {}
     for host in hosts:
         serves_another = any(finding.what == OTHER_CLUSTER for finding in value_or(outcomes[host], ()))
         if not serves_another or connection.use(ExpectedClients).is_listed_for(cluster, host):
-            own_outcomes[host] = outcomes[host]
-    return own_outcomes
+            relevant_outcomes[host] = outcomes[host]
+    return relevant_outcomes

@@ -1,8 +1,10 @@
-"""The names that the shell offers for a command line that is being typed.
+"""Finds the names of clusters, keys, contexts and other things for shell completion.
 
-Nothing here asks for a password, changes anything or waits for a network for longer than a second. Names with
-characters that a shell would interpret are left out, because it inserts them into the command line unchanged; so are
-names that look like options.
+A parameter declares which kind of name it takes, and `complete_names` is called with that kind while the shell waits.
+Nothing here asks for a password, changes a resource or waits for the network for longer than a second.
+
+Names with characters that a shell would interpret are left out, because the shell inserts them into the command line
+unchanged. So are names that look like options.
 """
 
 from __future__ import annotations
@@ -36,10 +38,11 @@ if TYPE_CHECKING:
 _LIMIT = 1.0
 """Seconds after which the shell gets only the names found until then."""
 _LAB_LIMIT = 3.0
-"""The same for the lab, where the time goes into computing and not into waiting for a network."""
+"""The time limit for the emulated CloudHSM, which is slow because it computes, not because of a network."""
 _FRESH = timedelta(minutes=5)
-"""How long the clusters of AWS are offered without asking again."""
+"""How long the cached list of clusters is used before AWS is asked again."""
 _FORMAT = 1
+"""The version of the cache file's format."""
 _HARMLESS = re.compile(r"[\w.@%+=:,/][\w.@%+=:,/-]*")
 
 Names = Iterable[tuple[str, str]]
@@ -47,7 +50,11 @@ Names = Iterable[tuple[str, str]]
 
 
 def offered(context: Context, kind: str, typed: str) -> list[CompletionItem]:
-    """The names of a kind that begin with the typed text, as far as they can be found in time."""
+    """Return the names of a kind that begin with the typed text, as far as they are found in time.
+
+    Args:
+        kind: A key of `_KINDS`. For "contexts", the text is a list with commas, whose last item is completed.
+    """
     session = context.ensure_object(Session)
     clock = session.without_context.clock
     names: list[tuple[str, str]] = []
@@ -61,9 +68,15 @@ def offered(context: Context, kind: str, typed: str) -> list[CompletionItem]:
         if kind in _FROM_AWS:
             _ = session.connection.aws.plane  # importing the AWS SDK takes time that is no waiting
         within(find, kind, clock=clock, deadline=deadline)
-    before = typed[: typed.rfind(",") + 1] if kind == "contexts" else ""
-    found = {before + name: says for name, says in tuple(names) if _HARMLESS.fullmatch(name)}
-    return [CompletionItem(name, help=printable(brief(says))) for name, says in found.items() if name.startswith(typed)]
+    earlier_items = typed[: typed.rfind(",") + 1] if kind == "contexts" else ""
+    descriptions = {
+        earlier_items + name: description for name, description in tuple(names) if _HARMLESS.fullmatch(name)
+    }
+    return [
+        CompletionItem(name, help=printable(brief(description)))
+        for name, description in descriptions.items()
+        if name.startswith(typed)
+    ]
 
 
 def _configured_contexts(session: Session) -> Names:
@@ -71,6 +84,7 @@ def _configured_contexts(session: Session) -> Names:
 
 
 def _contexts(session: Session) -> Names:
+    """Yield the configured contexts, and the lab's context if it exists."""
     yield from _configured_contexts(session)
     if (folders(session.environ).lab_home / "context.toml").is_file():
         yield LAB, "emulated CloudHSM"
@@ -89,23 +103,28 @@ def _hsms(session: Session) -> Names:
 
 
 def _replicas(session: Session) -> Names:
+    """Yield the places where keys can be read separately: the context's tokens and the HSMs."""
     yield from ((token.name, token.module) for token in session.connection.context.tokens)
     yield from _hsms(session)
 
 
 def _keys(session: Session) -> Names:
-    """The keys of the lab; elsewhere those of the last `sync check` or `key list`, because listing needs a password."""
+    """Yield the labels of keys, each with its object class.
+
+    The lab's keys are listed directly. Elsewhere that needs a password, so the labels come from the last `sync check`
+    or `key list`.
+    """
     connection = session.connection
     if connection.context.conveniences.free_reads:
-        found = [
+        identities = [
             key.identity for key in connection.use(Keys).list(session.replicas(None), seconds=_LAB_LIMIT).inventory.keys
         ]
     else:
         tokens = " ".join(sorted({token.cluster or token.name for token in connection.context.tokens}))
         scopes = dict.fromkeys((tokens, *connection.context.clusters))
-        found = [identity for scope in scopes for identity in connection.history.sighted(scope)]
+        identities = [identity for scope in scopes for identity in connection.history.sighted(scope)]
         yield from stored_key_names(connection.settings)
-    yield from ((text(identity.label), identity.object_class) for identity in found)
+    yield from ((text(identity.label), identity.object_class) for identity in identities)
 
 
 def _clients(session: Session) -> Names:
@@ -113,8 +132,12 @@ def _clients(session: Session) -> Names:
 
 
 def _operations(session: Session) -> Names:
-    found = session.connection.operations.current()
-    return ((each.operation_id, each.plan.title) for each in found if each.state is OperationState.OPEN)
+    operations = session.connection.operations.current()
+    return (
+        (operation.operation_id, operation.plan.title)
+        for operation in operations
+        if operation.state is OperationState.OPEN
+    )
 
 
 def _faults(session: Session) -> Names:
@@ -149,7 +172,7 @@ _FROM_AWS = frozenset({"cluster", "hsm", "replica", "key"})
 
 
 class _Cluster(NamedTuple):
-    """What is offered of a cluster."""
+    """The names that can be completed for one cluster: its id, its Name tag and the ids of its HSMs."""
 
     cluster_id: str
     name: str
@@ -157,27 +180,29 @@ class _Cluster(NamedTuple):
 
 
 def _known_clusters(connection: Connection) -> Sequence[_Cluster]:
-    """The clusters of the context; those of AWS are kept in a file for a few minutes."""
+    """Return the context's clusters. Except in the lab, they are cached in a file for a few minutes."""
     context = connection.context
     now = connection.clock.now()
     path = connection.settings.state_folder / "completion.json"
-    place = " ".join(each or "-" for each in (context.name, context.profile, context.region, context.endpoint_url))
-    kept = {} if context.conveniences.free_reads else _kept(path)
-    if place in kept and now - datetime.fromisoformat(kept[place]["at"]) < _FRESH:
-        return [_Cluster(*each) for each in kept[place]["clusters"]]
-    found = [
+    cache_key = " ".join(
+        setting or "-" for setting in (context.name, context.profile, context.region, context.endpoint_url)
+    )
+    cache = {} if context.conveniences.free_reads else _read_cache(path)
+    if cache_key in cache and now - datetime.fromisoformat(cache[cache_key]["at"]) < _FRESH:
+        return [_Cluster(*cached_cluster) for cached_cluster in cache[cache_key]["clusters"]]
+    clusters = [
         _Cluster(cluster.cluster_id, cluster.name, [hsm.hsm_id for hsm in cluster.hsms])
         for cluster in connection.account.clusters()
     ]
     if not context.conveniences.free_reads:
-        kept[place] = {"at": now.isoformat(), "clusters": found}
+        cache[cache_key] = {"at": now.isoformat(), "clusters": clusters}
         with suppress(OSError):
-            write_private(path, json.dumps({"format": _FORMAT, "places": kept}).encode())
-    return found
+            write_private(path, json.dumps({"format": _FORMAT, "places": cache}).encode())
+    return clusters
 
 
-def _kept(path: Path) -> dict[str, Any]:
-    """The content of the file; a file that cannot be read counts as empty."""
+def _read_cache(path: Path) -> dict[str, Any]:
+    """Return the entries of the cache file; a file that cannot be read counts as empty."""
     try:
         document = json.loads(path.read_bytes())
         if document["format"] != _FORMAT:

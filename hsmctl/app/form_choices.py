@@ -1,4 +1,9 @@
-"""The choices of a form: their names for people, and which of them fit the cluster and the other fields."""
+"""Names the choices in the terminal UI's forms, and removes the choices that do not apply.
+
+A form is generated from a command's options, so its choices are raw values such as `kek`. `choice_words` gives each a
+readable name and an explanation. `narrow_choices` keeps only those that suit the cluster and the values of the other
+fields, such as the sizes of the chosen key type.
+"""
 
 from __future__ import annotations
 
@@ -39,9 +44,9 @@ _NAMES: Mapping[str, Mapping[str, tuple[str, str]]] = {
         "login": ("Login", "also the keys of a crypto user"),
     },
 }
-"""By field and value: a name, and what the choice means."""
+"""The display name and the explanation of each choice, by field name and value."""
 _USUAL_SIZES = {KeyKind.RSA: ("2048", "3072", "4096"), KeyKind.GENERIC: ("256", "384", "512")}
-"""For the types with more sizes than a form can show."""
+"""The sizes to offer for the key types that have more sizes than a form can show."""
 
 
 def choice_words(field: Field, value: str) -> tuple[str, str]:
@@ -49,58 +54,64 @@ def choice_words(field: Field, value: str) -> tuple[str, str]:
     for pick in field.picks:
         if pick.value == value:
             return pick.title, pick.meaning
-    known = _NAMES.get(field.name, {})
+    words_by_value = _NAMES.get(field.name, {})
     if not value:
         return "Default", field.usual if field.name == "mode" else ""
-    fits = field.name != "purpose" or {*known, *USE_WORDS} >= set(field.choices)
-    if fits:
-        return known.get(value, (value, ""))
+    table_applies = field.name != "purpose" or {*words_by_value, *USE_WORDS} >= set(field.choices)
+    if table_applies:
+        return words_by_value.get(value, (value, ""))
     return (value, "")
 
 
 def narrow_choices(
     form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool, token_kinds: Sequence[KeyKind] = ()
 ) -> Form:
-    """Return the form with only the choices that these values and this cluster allow; None stands for any token.
+    """Return the form with only the choices that these values and this cluster allow.
 
-    `token_kinds` are the types of keys that the token can create, if that is known.
+    Args:
+        cluster: None if the form is for any token, so that no cluster limits the choices.
+        lab: Whether the cluster is emulated.
+        token_kinds: The key types that the token can create; empty if they are unknown.
     """
     fields = {field.name: field for field in form.fields}
     if "via" in fields and not lab:
-        fields["via"] = _only(fields["via"], (each for each in fields["via"].choices if each != "lab-node"))
+        fields["via"] = _with_choices(
+            fields["via"], (choice for choice in fields["via"].choices if choice != "lab-node")
+        )
     if form.path == ("key", "generate"):
-        kinds = [kind for kind in KeyKind if any(values.get("replica", ())) or _generates(cluster, kind, lab=lab)]
+        kinds = [kind for kind in KeyKind if any(values.get("replica", ())) or _can_generate(cluster, kind, lab=lab)]
         kinds = [kind for kind in kinds if kind in token_kinds] or kinds
         kind = KeyKind(first(values, "kind") or kinds[0])
         sizes = _USUAL_SIZES.get(kind, SIZES[kind])
         purposes = purposes_of(kind)
         label = "Curve" if kind is KeyKind.EC else "Size"
-        fields["kind"] = replace(_only(fields["kind"], kinds), default=kinds[0].value)
-        fields["size"] = replace(_only(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")
-        fields["purpose"] = replace(_only(fields["purpose"], purposes), default=purposes[0].value)
+        fields["kind"] = replace(_with_choices(fields["kind"], kinds), default=kinds[0].value)
+        fields["size"] = replace(_with_choices(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")
+        fields["purpose"] = replace(_with_choices(fields["purpose"], purposes), default=purposes[0].value)
     if "purpose" in fields:
-        offered = [word for word in fields["purpose"].choices if word not in USE_WORDS]
-        typed = [word for word in values.get("purpose", ()) if word in USE_WORDS]
-        fields["purpose"] = replace(fields["purpose"], choices=(*offered, *typed))
+        purpose_words = [word for word in fields["purpose"].choices if word not in USE_WORDS]
+        typed_uses = [word for word in values.get("purpose", ()) if word in USE_WORDS]
+        fields["purpose"] = replace(fields["purpose"], choices=(*purpose_words, *typed_uses))
         chosen_kind = first(values, "kind") or ("kind" in fields and fields["kind"].default)
         if chosen_kind in (KeyKind.AES, KeyKind.GENERIC):
-            fields["purpose"] = _for_secret_key(fields["purpose"])
+            fields["purpose"] = _rename_signing_to_mac(fields["purpose"])
     return replace(form, fields=tuple(fields.values()))
 
 
-def _for_secret_key(purpose: Field) -> Field:
-    """Call the signature of a secret key what it is: a MAC, which nobody can verify without the key."""
+def _rename_signing_to_mac(purpose: Field) -> Field:
+    """Show the purpose "sign" of a secret key as "MAC", because nobody can verify it without the key."""
     words = {choice: choice_words(purpose, choice) for choice in purpose.choices}
     if "sign" in words:
         words["sign"] = ("MAC", "authenticates messages")
     return replace(purpose, picks=tuple(Pick(choice, *name_and_meaning) for choice, name_and_meaning in words.items()))
 
 
-def _only(field: Field, choices: Iterable[str]) -> Field:
+def _with_choices(field: Field, choices: Iterable[str]) -> Field:
     return replace(field, kind=FieldKind.CHOICE, choices=tuple(map(str, choices)))
 
 
-def _generates(cluster: Cluster | None, kind: KeyKind, *, lab: bool) -> bool:
+def _can_generate(cluster: Cluster | None, kind: KeyKind, *, lab: bool) -> bool:
+    """Return whether the cluster's HSM type and mode can generate this type of key; True without a cluster."""
     if cluster is None:
         return True
     replica = Replica(name=cluster.cluster_id, hsm_type=cluster.hsm_type, address="tls:" if lab else "")

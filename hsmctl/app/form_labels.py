@@ -1,4 +1,8 @@
-"""The words of a form: its title and the labels of its fields, made from what the command declares."""
+"""Derives the title of a form, and the labels and help of its fields, from a click command.
+
+`app/forms.py` calls it when it builds a form for the terminal UI. A label is normally the option's name, spelled out:
+`--min-azs` becomes "Minimum AZs". The tables here hold the abbreviations and the exceptions.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ import click
 from hsmctl.cli.parameters import current_names, overrides_check
 
 _PREPOSITIONS = frozenset(("by", "for", "from", "in", "into", "on", "only", "to", "with"))
-"""Options that read well only in a command line; the label is the name of what they take."""
+"""Option names that make no sense as a label. Such a field is labelled after the value that it takes."""
 _ACRONYMS = "aad arn aws az ca cidr csr der hkdf hsm iam id ip iv kms mac mfa mgf oaep ui url vpc"
 _WORDS: Mapping[str, str] = {
     **{word: word.upper() for word in _ACRONYMS.split()},
@@ -33,6 +37,7 @@ _WORDS: Mapping[str, str] = {
     "zone": "AZ",
     "zones": "AZs",
 }
+"""How a word of an option or command is written in a label or title."""
 _LABELS: Mapping[tuple[str, str], str] = {
     ("admin_key", "admin-key"): "Admin's MFA key",
     ("benches", "benches"): "Benchmarks",
@@ -52,7 +57,7 @@ _LABELS: Mapping[tuple[str, str], str] = {
     ("temporary", "temporary"): "Temporary cluster",
     ("terms", "terms"): "Filter",
 }
-"""By the name of a parameter and of its option, where the option is no label."""
+"""Labels that cannot be derived, by the parameter's name and the option's name."""
 _TITLES: Mapping[str, str] = {
     "backup drill": "Test a restore",
     "backup inspect": "Backup",
@@ -111,26 +116,26 @@ _TITLES: Mapping[str, str] = {
     "user mfa enrol": "Enrol MFA key",
     "user mfa remove": "Remove MFA key",
 }
-"""For commands whose words make no title."""
+"""Titles that cannot be derived from the words of the command."""
 _VERBS = frozenset(
     "abandon activate add apply configure connect copy create delete derive disable disconnect enable export generate "  # noqa: SIM905
     "import modify remove rename repair replace replicate restore retain rotate scale share tag undelete unlock "
     "unshare untag unwrap wrap".split()
 )
-_THINGS = frozenset(("backup", "client", "cluster", "hsm", "integration", "key", "kms", "operation", "user"))
-"""The nouns that are the object of these verbs: `key generate` is "Generate key"."""
+_OBJECT_NOUNS = frozenset(("backup", "client", "cluster", "hsm", "integration", "key", "kms", "operation", "user"))
+"""The nouns that follow one of `_VERBS` in a title: `key generate` becomes "Generate key"."""
 
 
 def form_title(path: Sequence[str]) -> str:
-    """The title of a command's form."""
+    """Return the title of a command's form; `path` has the words of the command."""
     if title := _TITLES.get(" ".join(path)):
         return title
     *noun, verb = path
-    return _spelled(" ".join((verb, *noun) if verb in _VERBS and path[0] in _THINGS else path))
+    return _spell_out(" ".join((verb, *noun) if verb in _VERBS and path[0] in _OBJECT_NOUNS else path))
 
 
 def field_label(parameter: click.Parameter) -> str:
-    """The label of a parameter's field."""
+    """Return the label of a parameter's field."""
     name = str(parameter.name)
     option = current_names(parameter)[-1].lstrip("-")
     is_flag = isinstance(parameter, click.Option) and parameter.is_flag
@@ -138,18 +143,24 @@ def field_label(parameter: click.Parameter) -> str:
         return _LABELS[name, option]
     if option in _PREPOSITIONS:
         kind = (parameter.metavar or name).lower()
-        own = {"to": f"target {kind}", "from": f"source {kind}", "by": f"wrapping {kind}", "on": "HSM or token"}
-        return _spelled(own.get(option, kind) if parameter.metavar and name != "total" else name)
-    return _spelled(f"sign with {name}" if option == "sign" else option)
+        labels_by_option = {
+            "to": f"target {kind}",
+            "from": f"source {kind}",
+            "by": f"wrapping {kind}",
+            "on": "HSM or token",
+        }
+        return _spell_out(labels_by_option.get(option, kind) if parameter.metavar and name != "total" else name)
+    return _spell_out(f"sign with {name}" if option == "sign" else option)
 
 
 def field_help(parameter: click.Parameter) -> tuple[str, str]:
-    """What a parameter means, and what applies if it is left out, as its help text says."""
-    says = (parameter.help or "") if isinstance(parameter, click.Option) else ""
-    default = re.search(r"Default: (.+?)\.(?: |$)", says)
-    return says, "a reason, saved in the journal" if overrides_check(parameter) else default[1] if default else ""
+    """Return a parameter's help text, and what applies if the parameter is left out."""
+    help_text = (parameter.help or "") if isinstance(parameter, click.Option) else ""
+    default = re.search(r"Default: (.+?)\.(?: |$)", help_text)
+    return help_text, "a reason, saved in the journal" if overrides_check(parameter) else default[1] if default else ""
 
 
-def _spelled(text: str) -> str:
-    first, *more = (_WORDS.get(word, word) for word in re.split(r"[-_ ]", text))
-    return " ".join((first[:1].upper() + first[1:] if first.split()[0].islower() else first, *more))
+def _spell_out(text: str) -> str:
+    """Expand the abbreviations in a name, join its words with spaces, and capitalize the first."""
+    first, *other_words = (_WORDS.get(word, word) for word in re.split(r"[-_ ]", text))
+    return " ".join((first[:1].upper() + first[1:] if first.split()[0].islower() else first, *other_words))

@@ -1,7 +1,8 @@
-"""Build forms for the terminal UI from the options of the commands, and run the filled-in forms.
+"""Builds the terminal UI's forms from the options of the commands, and runs the filled-in forms.
 
-The command itself runs, with the filled-in values as its arguments. A plan is returned instead of being applied,
-because the UI asks for its own confirmation. Standard input is never read.
+`form` turns a click command into a `Form`. `fill` runs that same command in this process, with the entered values as
+its arguments, and captures its output. A command that changes something returns its plan instead of applying it,
+because the UI asks for confirmation itself. Standard input is never read.
 """
 
 from __future__ import annotations
@@ -37,14 +38,16 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_OURS = frozenset({"dry_run", "confirm", "break_glass", "save", "update_clients", "allow_stale_clients", "only_host"})
-"""Options that a form leaves out: the UI confirms plans in its own window, which also asks about client hosts,
-and allows changes with `:arm`. Its screens share one connection, which a form must not tie to one host."""
+_HANDLED_BY_UI = frozenset(
+    {"dry_run", "confirm", "break_glass", "save", "update_clients", "allow_stale_clients", "only_host"}
+)
+"""The options that a form leaves out. The UI confirms plans in its own window, which also asks about client hosts, and
+it allows changes with `:arm`. Its screens share one connection, which a form must not tie to one host."""
 
 
 @dataclass(kw_only=True)
 class _FormOutput(Output):
-    """Also keeps the answer as a document, and what was said beside it."""
+    """An output that also keeps the command's result document, and the lines written to standard error."""
 
     document: object = None
     remarks: list[str] = attribute(default_factory=list)
@@ -68,26 +71,28 @@ def form(path: Sequence[str]) -> Form:
     Raises:
         Conflict: there is no such command.
     """
-    command = _command(path)
-    own = {str(each.name): each for each in command.params if not isinstance(each, Shared)}
+    command = _find_command(path)
+    own_parameters = {
+        str(parameter.name): parameter for parameter in command.params if not isinstance(parameter, Shared)
+    }
     return Form(
         path=tuple(path),
         title=form_title(path),
         help=(command.help or "").partition("\n\n")[0].replace("\n", " "),
-        fields=tuple(_field(each) for name, each in own.items() if name not in _OURS),
-        changes="break_glass" in own,
-        plans="confirm" in own,
+        fields=tuple(_field(parameter) for name, parameter in own_parameters.items() if name not in _HANDLED_BY_UI),
+        changes="break_glass" in own_parameters,
+        plans="confirm" in own_parameters,
     )
 
 
 def command_in(typed: Sequence[str]) -> tuple[str, ...]:
-    """Return the command that these words begin with, by its own name; empty if they name none."""
-    found: Noun | Verb | None = import_module(MODULES[typed[0]]).noun if typed and typed[0] in MODULES else None
+    """Return the canonical words of the command that the typed words begin with; empty if there is none."""
+    command: Noun | Verb | None = import_module(MODULES[typed[0]]).noun if typed and typed[0] in MODULES else None
     path = list(typed[:1])
-    while isinstance(found, Noun) and len(path) < len(typed):
-        found = found.get_command(None, typed[len(path)])
-        path.append(str(found.name) if found else "")
-    if isinstance(found, Verb):
+    while isinstance(command, Noun) and len(path) < len(typed):
+        command = command.get_command(None, typed[len(path)])
+        path.append(str(command.name) if command else "")
+    if isinstance(command, Verb):
         return tuple(path)
     return ()
 
@@ -104,10 +109,10 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     ):
         raise UsageError("-", "the terminal UI has no standard input or output", "name a file")
     connection.passwords.forget_refused()
-    command = _command(form.path)
-    found = list[Plan]()
-    out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
-    output = _FormOutput(stdout=out, stderr=out, environ={})
+    command = _find_command(form.path)
+    plans = list[Plan]()
+    stream = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
+    output = _FormOutput(stdout=stream, stderr=stream, environ={})
     session = Session(
         playbook=playbook_of,
         with_warnings=with_warnings,
@@ -120,9 +125,9 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         logs=False,
     )
     session.connection = session.without_context = connection
-    session.hand_over = found.append
+    session.hand_over = plans.append
     session.out.shell_context = lambda: replace(shell_context_of_ui(connection.context), typed=session.typed_command)
-    arguments = [*(_break_glass(connection, form)), *words(form, filled)]
+    arguments = [*(_break_glass_option(connection, form)), *words(form, filled)]
     try:
         with command.make_context(" ".join(("hsmctl", *form.path)), arguments, obj=session) as context:
             code = int(command.invoke(context) or 0)
@@ -134,15 +139,16 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         error.hint = session.out.runnable(error.hint)
         raise
     finally:
-        if not found:
+        if not plans:
             connection.answers.forget()
-    if found:
-        return FormAnswer(plan=found[0])
-    out.seek(0)
-    return FormAnswer(lines=tuple(out.read().splitlines()), code=code, summary=_summary(form, output))
+    if plans:
+        return FormAnswer(plan=plans[0])
+    stream.seek(0)
+    return FormAnswer(lines=tuple(stream.read().splitlines()), code=code, summary=_result_summary(form, output))
 
 
-def _summary(form: Form, output: _FormOutput) -> ResultSummary | None:
+def _result_summary(form: Form, output: _FormOutput) -> ResultSummary | None:
+    """Return the summary of a key command's result; None for other commands and for results without one."""
     if form.path[0] != "key":
         return None
     from hsmctl.app.key_results import key_result
@@ -153,53 +159,56 @@ def _summary(form: Form, output: _FormOutput) -> ResultSummary | None:
     return replace(summary, notes=(*summary.notes, *output.remarks))
 
 
-def _break_glass(connection: Connection, form: Form) -> Iterator[str]:
-    """Pass on the reason given to `:arm`; without it the command would reset it."""
+def _break_glass_option(connection: Connection, form: Form) -> Iterator[str]:
+    """Yield --break-glass with the reason given to `:arm`; without it, the command would clear the reason."""
     if form.changes and connection.break_glass:
         yield f"--break-glass={connection.break_glass}"
 
 
-def _command(path: Sequence[str]) -> Verb:
-    found: Noun | Verb | None = import_module(MODULES[path[0]]).noun
+def _find_command(path: Sequence[str]) -> Verb:
+    command: Noun | Verb | None = import_module(MODULES[path[0]]).noun
     for name in path[1:]:
-        found = found.get_command(None, name) if isinstance(found, Noun) else None
-    if not isinstance(found, Verb):
+        command = command.get_command(None, name) if isinstance(command, Noun) else None
+    if not isinstance(command, Verb):
         raise Conflict(" ".join(path), "unknown command", "hsmctl --help")
-    return found
+    return command
 
 
 def _field(parameter: click.Parameter) -> Field:
-    """Make a field from a command's parameter. Standard input is no default here."""
-    option = isinstance(parameter, click.Option)
+    """Make a field from a command's parameter. One that reads standard input by default becomes required."""
+    is_option = isinstance(parameter, click.Option)
     default = parameter.default if isinstance(parameter.default, str) and parameter.default != "-" else ""
-    reads = parameter.default == "-"
-    flag = isinstance(parameter, click.Option) and parameter.is_flag
+    reads_stdin = parameter.default == "-"
+    is_flag = isinstance(parameter, click.Option) and parameter.is_flag
     choices = tuple(map(str, parameter.type.choices)) if isinstance(parameter.type, click.Choice) else ()
-    says, usual = field_help(parameter)
-    if isinstance(parameter.default, int) and not flag:
+    help_text, usual = field_help(parameter)
+    if isinstance(parameter.default, int) and not is_flag:
         usual = str(parameter.default)
-    named = (each for each in choices if each.lower() == (default or usual).lower() and not parameter.multiple)
+    default_choices = (
+        choice for choice in choices if choice.lower() == (default or usual).lower() and not parameter.multiple
+    )
     return Field(
         label=field_label(parameter),
         rare=is_rare(parameter),
         usual=usual,
-        check=partial(_wrong_with, parameter),
+        check=partial(_validation_error, parameter),
         name=str(parameter.name),
-        option=current_names(parameter)[-1] if option else "",
-        spellings=tuple(parameter.opts) if option else (),
-        kind=FieldKind.FLAG if flag else _kind(parameter),
-        takes=_takes(parameter),
+        option=current_names(parameter)[-1] if is_option else "",
+        spellings=tuple(parameter.opts) if is_option else (),
+        kind=FieldKind.FLAG if is_flag else _field_kind(parameter),
+        takes=_value_kind(parameter),
         written=isinstance(parameter.type, OutputPath),
-        help=says,
+        help=help_text,
         choices=choices,
-        required=parameter.required or reads,
-        default="" if flag else next(named, default),
+        required=parameter.required or reads_stdin,
+        default="" if is_flag else next(default_choices, default),
         several=parameter.multiple or parameter.nargs == -1,
         secret=isinstance(parameter, click.Option) and parameter.hide_input,
     )
 
 
-def _wrong_with(parameter: click.Parameter, value: str) -> str:
+def _validation_error(parameter: click.Parameter, value: str) -> str:
+    """Return why the parameter's type rejects a value; empty if it accepts it."""
     try:
         parameter.type.convert(value, None, None)
     except click.BadParameter as error:
@@ -209,7 +218,7 @@ def _wrong_with(parameter: click.Parameter, value: str) -> str:
     return ""
 
 
-def _kind(parameter: click.Parameter) -> FieldKind:
+def _field_kind(parameter: click.Parameter) -> FieldKind:
     if isinstance(parameter.type, click.Choice):
         return FieldKind.CHOICE
     if isinstance(parameter.type, click.Path) or parameter.metavar in ("FILE", "FOLDER"):
@@ -217,7 +226,8 @@ def _kind(parameter: click.Parameter) -> FieldKind:
     return FieldKind.TEXT
 
 
-def _takes(parameter: click.Parameter) -> str:
+def _value_kind(parameter: click.Parameter) -> str:
+    """Return the kind of name that the shell completes for a parameter, or else its metavar."""
     if isinstance(parameter.type, Completed):
         return parameter.type.kind
     return parameter.metavar or ""

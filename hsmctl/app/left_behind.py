@@ -1,4 +1,11 @@
-"""What an operation leaves behind if it is not finished, what that costs, and the commands that remove it."""
+"""Lists what an unfinished operation leaves behind, what that costs, and the commands that remove it.
+
+An operation is a change whose steps are recorded in the journal. `operation abandon` and `operation show` get this list
+through `leaves_behind` in `app/plans.py`. In a step's record, `found` has the step's results, such as the id of a new
+HSM, and `changed` says that the step has or may have changed something.
+
+A drill is a restore test, which restores a backup into a temporary cluster and deletes that again.
+"""
 
 from __future__ import annotations
 
@@ -52,8 +59,9 @@ class LeftBehind:
     kind: str
     """cluster, hsm, backup, security-group-rule, key-store, kms-key, key, user, hold, file, or change for all else."""
     says: str
+    """A description of the thing, such as "HSM hsm-… of cluster-…"."""
     certain: bool = True
-    """False if it is not known whether it exists."""
+    """Whether the thing is known to exist."""
     cost: str = _NO_PRICE
     remove: str | None = None
     """The command that removes it; null if its id is unknown, or no command does."""
@@ -62,32 +70,40 @@ class LeftBehind:
 
 
 def left_behind(operation: Operation, price: Decimal | None, context: str) -> tuple[LeftBehind, ...]:
-    """What the steps that were done, or may have been, leave; in the order in which it can be removed."""
-    rules = _Rules(operation, price, context)
+    """Return what the steps that were or may have been done leave behind, in the order of removal.
+
+    Args:
+        price: The price of one HSM for one hour; None if it is not configured.
+        context: The name of the context, for the suggested commands.
+    """
+    rules = _Leftovers(operation, price, context)
     return tuple(dict.fromkeys(rules.of_drill() if drill_of(operation) else rules.of_steps()))
 
 
 def left_behind_lines(things: Sequence[LeftBehind]) -> Iterator[str]:
-    """Each thing with its cost, and each command once, below the last thing that it is for."""
+    """Yield each thing with its cost. A command that removes several is printed once, below the last."""
     if not things:
         yield "Nothing is left behind."
         return
     yield "Left behind:"
-    for each, following in zip(things, (*things[1:], None), strict=True):
-        yield f"  {'' if each.certain else 'possibly '}{each.says} ({each.cost})"
-        if each.remove and not (following and following.remove == each.remove):
-            yield f"    remove: {each.remove}"
-        if each.check:
-            yield f"    check: {each.check}"
+    for thing, following in zip(things, (*things[1:], None), strict=True):
+        yield f"  {'' if thing.certain else 'possibly '}{thing.says} ({thing.cost})"
+        if thing.remove and not (following and following.remove == thing.remove):
+            yield f"    remove: {thing.remove}"
+        if thing.check:
+            yield f"    check: {thing.check}"
 
 
 @dataclass(frozen=True, slots=True)
-class _Rules:
+class _Leftovers:
+    """Works out what one operation leaves behind, with a method for each kind of step."""
+
     operation: Operation
     price: Decimal | None
     context: str
 
     def of_steps(self) -> Iterator[LeftBehind]:
+        """Yield what each step leaves behind, last step first. Deletions leave nothing."""
         rules: Mapping[str, Callable[[StepRecord], LeftBehind | None]] = {
             ClusterAction.CREATE_CLUSTER: self._cluster,
             ClusterAction.CREATE_HSM: self._hsm,
@@ -101,10 +117,10 @@ class _Rules:
             ClusterAction.CREATE_ADMIN: self._user,
             AccessAction.CHANGE_PASSWORD: self._password,
             RepairAction.HOLD: self._hold,
-            IntegrationAction.REQUEST_CERTIFICATE: self._request,
+            IntegrationAction.REQUEST_CERTIFICATE: self._signing_request,
             IntegrationAction.SAVE_FILES: self._saved_files,
             IntegrationAction.WRITE_FILES: self._written_files,
-            ClusterAction.SIGN_CSR: self._authority,
+            ClusterAction.SIGN_CSR: self._new_ca,
         }
         for record in reversed(self.operation.steps):
             action = record.step.action
@@ -112,40 +128,41 @@ class _Rules:
             if action in _DELETIONS or not (record.changed or (done and action in rules)):
                 continue
             try:
-                thing = rules.get(action, _change)(record)
+                thing = rules.get(action, _generic_change)(record)
             except (KeyError, TypeError, ValueError):  # a step of another version, with other inputs
-                thing = _change(record)
+                thing = _generic_change(record)
             if thing:
                 yield replace(thing, certain=done)
 
     def of_drill(self) -> Iterator[LeftBehind]:
+        """Yield the parts of a drill that have not been deleted yet."""
         first = self.operation.steps[0]
-        name = {**first.step.inputs, **self.operation.found}.get("temporary_cluster")
-        if not name:
+        cluster_id = {**first.step.inputs, **self.operation.found}.get("temporary_cluster")
+        if not cluster_id:
             if first.changed:
                 says = "a temporary cluster named hsmctl-drill"
                 check = self._command("status")
                 yield LeftBehind(kind="cluster", says=says, certain=False, cost=_ONLY_HSMS, check=check)
             return
-        clean = self._command("recovery clean", name)
-        for thing, deletion in self._drill_parts(name):
-            if not self._is(deletion, StepState.DONE):
-                certain = thing.certain and not self._is(deletion, StepState.UNCERTAIN)
+        clean_command = self._command("recovery clean", cluster_id)
+        for thing, deletion in self._drill_parts(cluster_id):
+            if not self._has_step(deletion, StepState.DONE):
+                certain = thing.certain and not self._has_step(deletion, StepState.UNCERTAIN)
                 # `recovery clean` finds a drill by its cluster or its backups.
-                remove = None if self._is(BackupAction.DELETE_BACKUP, StepState.DONE) else clean
+                remove = None if self._has_step(BackupAction.DELETE_BACKUP, StepState.DONE) else clean_command
                 yield replace(thing, certain=certain, remove=remove)
 
-    def _drill_parts(self, name: str) -> Iterator[tuple[LeftBehind, str]]:
-        """The parts of a drill, each with the step that deletes it."""
+    def _drill_parts(self, cluster_id: str) -> Iterator[tuple[LeftBehind, str]]:
+        """Yield each resource of a drill, with the action of the step that deletes it."""
         steps = self.operation.steps
         cost = hsm_cost(self.price)
-        cleans = steps[0].step.action == ClusterAction.DELETE_HSM
-        if cleans:
+        is_cleanup = steps[0].step.action == ClusterAction.DELETE_HSM
+        if is_cleanup:
             yield (
-                LeftBehind(kind="hsm", says=f"HSMs of {name}", certain=False, cost=f"each {cost}"),
+                LeftBehind(kind="hsm", says=f"HSMs of {cluster_id}", certain=False, cost=f"each {cost}"),
                 ClusterAction.DELETE_HSM,
             )
-        for record in (each for each in steps if each.changed):
+        for record in (step_record for step_record in steps if step_record.changed):
             action = record.step.action
             inputs = record.step.inputs
             done = record.state is StepState.DONE
@@ -154,21 +171,24 @@ class _Rules:
                 says = f"HSM {hsm}" if hsm else f"an HSM in {inputs['zone']}"
                 yield LeftBehind(kind="hsm", says=says, certain=bool(hsm), cost=cost), ClusterAction.DELETE_HSM
             elif action == DrillAction.ADMIT_CLIENT:
-                says = f"a rule for {inputs['peers']} in the security group of {name}"
+                says = f"a rule for {inputs['peers']} in the security group of {cluster_id}"
                 yield LeftBehind(kind="security-group-rule", says=says, certain=done), ClusterAction.DELETE_CLUSTER
             elif action == DrillAction.COMPARE_MANIFEST:
-                says = f"the configuration of cloudhsm-cli for {name} on {inputs['host']}"
+                says = f"the configuration of cloudhsm-cli for {cluster_id} on {inputs['host']}"
                 yield LeftBehind(kind="file", says=says, certain=done), DrillAction.UNCONFIGURE_CLIENT
         yield (
-            LeftBehind(kind="cluster", says=f"temporary cluster {name}", cost=_ONLY_HSMS),
+            LeftBehind(kind="cluster", says=f"temporary cluster {cluster_id}", cost=_ONLY_HSMS),
             ClusterAction.DELETE_CLUSTER,
         )
-        if cleans or any(each.changed and each.step.action == ClusterAction.CREATE_HSM for each in steps):
-            says = f"backups of {name}, which contain all its keys"
+        if is_cleanup or any(
+            step_record.changed and step_record.step.action == ClusterAction.CREATE_HSM for step_record in steps
+        ):
+            says = f"backups of {cluster_id}, which contain all its keys"
             yield LeftBehind(kind="backup", says=says, certain=False), BackupAction.DELETE_BACKUP
 
-    def _is(self, action: str, state: StepState) -> bool:
-        return any(each.step.action == action and each.state is state for each in self.operation.steps)
+    def _has_step(self, action: str, state: StepState) -> bool:
+        """Return whether the operation has a step with this action in this state."""
+        return any(record.step.action == action and record.state is state for record in self.operation.steps)
 
     def _command(
         self,
@@ -178,13 +198,15 @@ class _Rules:
         options: Mapping[str, str] | None = None,
         region: str = "",
     ) -> Command:
+        """Return a suggested command that names the operation's context and region."""
         plan = self.operation.plan
         region = region or (plan.region if plan.account else "")
-        where = {"--context": self.context, "--region": region}
-        return Command(verb, *arguments, cluster=cluster, options={**(options or {}), **where})
+        location_options = {"--context": self.context, "--region": region}
+        return Command(verb, *arguments, cluster=cluster, options={**(options or {}), **location_options})
 
     @property
     def _reason(self) -> str:
+        """The reason to give to the options of a suggested command that need one."""
         return f"left by operation {self.operation.operation_id}"
 
     def _cluster(self, record: StepRecord) -> LeftBehind:
@@ -211,7 +233,7 @@ class _Rules:
         return LeftBehind(kind="hsm", says=says, cost=cost, check=self._command("hsm list", cluster=cluster))
 
     def _still_to_replace(self, zone: str) -> StepRecord | None:
-        """The deletion that did not follow although the new HSM of this zone became ACTIVE."""
+        """Return the step that deletes a zone's old HSM, if it is pending and the new HSM is ACTIVE."""
         records = {record.step.action: record for record in self.operation.steps}
         deletion = records.get(ClusterAction.DELETE_HSM)
         if deletion is None or deletion.changed or HsmDeletion.of(deletion.step.inputs).zone != zone:
@@ -221,7 +243,10 @@ class _Rules:
         return deletion
 
     def _replaced_hsm(self, deletion: StepRecord, new_id: str) -> LeftBehind:
-        """Of the two HSMs, the old one is too many: it may be faulty, and the new one the repair."""
+        """Return the old HSM of an unfinished replacement.
+
+        The old HSM is the one to remove, not the new one, because it may have been replaced for a fault.
+        """
         cluster = self.operation.found["cluster_id"]
         old_id = HsmDeletion.of(deletion.step.inputs).hsm
         waivers = {}
@@ -257,18 +282,22 @@ class _Rules:
         return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms key list"))
 
     def _new_key(self, record: StepRecord) -> LeftBehind:
+        """Return a generated key, without a command to delete it if it already replaces an older key."""
         inputs = record.step.inputs
         if "integration" in inputs:
-            one = json.loads(inputs["integration"])
-            key_id = {each["label"]: each["key_id"] for each in one["keys"]}[inputs["key"]]
-            pair = [Identity(each, bytes.fromhex(key_id), inputs["key"].encode()) for each in _PAIR]
-            return self._key("key", pair, one["cluster_id"], one["token"])
+            integration = json.loads(inputs["integration"])
+            key_id = {key["label"]: key["key_id"] for key in integration["keys"]}[inputs["key"]]
+            pair = [Identity(object_class, bytes.fromhex(key_id), inputs["key"].encode()) for object_class in _PAIR]
+            return self._key("key", pair, integration["cluster_id"], integration["token"])
         classes = _PAIR if inputs["kind"] in PAIRED else (ObjectClass.SECRET,)
-        objects = [_identity(inputs, each) for each in classes]
+        objects = [_identity(inputs, object_class) for object_class in classes]
         thing = self._key("key", objects, self.operation.plan.cluster_id, inputs["on"])
         if any(other.changed and other.step.action == KeyAction.RENAME_NEW_KEY for other in self.operation.steps):
             return replace(thing, says=f"{thing.says}, which may have the old key's label by now", remove=None)
-        if any(each.changed and each.step.action == KeyAction.CHANGE_KEY for each in self.operation.steps):
+        if any(
+            step_record.changed and step_record.step.action == KeyAction.CHANGE_KEY
+            for step_record in self.operation.steps
+        ):
             return replace(thing, says=f"{thing.says}, which replaces the disabled key", remove=None)
         return thing
 
@@ -284,16 +313,19 @@ class _Rules:
 
     def _user(self, record: StepRecord) -> LeftBehind:
         if record.step.inputs.get("current"):  # a repair: the user was there before
-            return _change(record)
+            return _generic_change(record)
         name = record.step.inputs["name"]
         cluster = self.operation.found["cluster_id"]
         remove = self._command("user delete", name, cluster=cluster)
         return LeftBehind(kind="user", says=f"user {name} of {cluster}", remove=remove)
 
     def _password(self, record: StepRecord) -> LeftBehind:
-        staging = {each.step.action: each for each in self.operation.steps}.get(AccessAction.STAGE_PASSWORD)
-        if staging is None or self._is(AccessAction.PROMOTE_PASSWORD, StepState.DONE):
-            return _change(record)
+        """Return a changed password, with a warning if its store may still have the old one."""
+        staging = {step_record.step.action: step_record for step_record in self.operation.steps}.get(
+            AccessAction.STAGE_PASSWORD
+        )
+        if staging is None or self._has_step(AccessAction.PROMOTE_PASSWORD, StepState.DONE):
+            return _generic_change(record)
         says = (
             f"a new password of {record.step.inputs['name']} on the HSMs, while {record.step.inputs['sink']} may hold"
             f" the old one; if the HSMs refuse that, copy the pending password of step {staging.number} there"
@@ -305,12 +337,12 @@ class _Rules:
         remove = self._command("sync hold release", cluster=cluster, options={"--reason": self._reason})
         return LeftBehind(kind="hold", says=f"the hold on {cluster}", remove=remove)
 
-    def _request(self, record: StepRecord) -> LeftBehind:
+    def _signing_request(self, record: StepRecord) -> LeftBehind:
         path = record.step.inputs["path"]
         remove = shlex.join(("rm", path)) if path.startswith("/") and record.state is StepState.DONE else None
         return LeftBehind(kind="file", says=f"certificate signing request {path}", remove=remove)
 
-    def _authority(self, record: StepRecord) -> LeftBehind | None:
+    def _new_ca(self, record: StepRecord) -> LeftBehind | None:
         inputs = record.step.inputs
         if inputs.get("ca") != "new":
             return None
@@ -318,11 +350,11 @@ class _Rules:
         return LeftBehind(kind="file", says=says)
 
     def _saved_files(self, record: StepRecord) -> LeftBehind | None:
-        if self._is(IntegrationAction.DISCARD_SAVED, StepState.DONE):
+        if self._has_step(IntegrationAction.DISCARD_SAVED, StepState.DONE):
             return None
-        one = json.loads(record.step.inputs["integration"])
-        folder = f"/etc/hsmctl/integrations/.{one['name']}.before"
-        says = f"copies of the previous files in {folder} on {one['host']}"
+        integration = json.loads(record.step.inputs["integration"])
+        folder = f"/etc/hsmctl/integrations/.{integration['name']}.before"
+        says = f"copies of the previous files in {folder} on {integration['host']}"
         if record.step.inputs["before"] and not record.step.inputs["removes"]:
             return LeftBehind(kind="file", says=f"{says}; keep them until the service works")
         remove = f"sudo rm -r {shlex.quote(folder)}"
@@ -330,23 +362,24 @@ class _Rules:
 
     def _written_files(self, record: StepRecord) -> LeftBehind:
         inputs = record.step.inputs
-        one = json.loads(inputs["integration"])
-        says = f"files of integration {one['name']} on {one['host']}"
-        on_host = {"--host": one["host"]}
+        integration = json.loads(inputs["integration"])
+        says = f"files of integration {integration['name']} on {integration['host']}"
+        on_host = {"--host": integration["host"]}
         if inputs["before"] and not inputs["removes"]:  # removing it would take away what worked before
             return LeftBehind(
                 kind="file",
                 says=f"changed {says}",
-                check=self._command("integration check", one["name"], options=on_host),
+                check=self._command("integration check", integration["name"], options=on_host),
             )
         if inputs["removes"] and record.state is StepState.DONE:
-            return _change(record)
+            return _generic_change(record)
         return LeftBehind(
-            kind="file", says=says, remove=self._command("integration remove", one["name"], options=on_host)
+            kind="file", says=says, remove=self._command("integration remove", integration["name"], options=on_host)
         )
 
 
-def _change(record: StepRecord) -> LeftBehind:
+def _generic_change(record: StepRecord) -> LeftBehind:
+    """Describe a step's result by the step's own text, without a command to remove it."""
     return LeftBehind(kind="change", says=f"the result of step {record.number}: {record.step.says}")
 
 
@@ -355,42 +388,51 @@ def _identity(inputs: Mapping[str, str], object_class: ObjectClass) -> Identity:
 
 
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM, KmsAction.CREATE_STORE, KmsAction.CREATE_KMS_KEY)
-"""Steps whose `look` only reads from AWS."""
+"""The actions for which the check whether the step has happened (the runner's `look`) only reads from AWS."""
 
 Copies = Callable[[str, str], Sequence[Backup]]
-"""Lists the copies of a backup in a region."""
+"""A function that lists the copies of a backup, given the backup's id and the target region."""
 
 
 def with_ids(operation: Operation, playbook: Callable[[], Playbook], copies: Copies, clock: Clock) -> Operation:
-    """The operation with those steps done whose result AWS shows; nothing is changed or recorded."""
+    """Ask AWS for the ids that uncertain steps did not record, and return the operation with those steps done.
+
+    Nothing is changed in AWS or written to the journal.
+    """
     deadline = deadline_for_extras(clock)
     steps = list(operation.steps)
     for index, record in enumerate(operation.steps):
         action = record.step.action
-        known = {**operation.found, **record.before}
-        if action == BackupAction.COPY_BACKUP and record.changed and "copy_id" not in known:
-            look = partial(_copy, copies, record, known)
+        earlier_results = {**operation.found, **record.before}
+        if action == BackupAction.COPY_BACKUP and record.changed and "copy_id" not in earlier_results:
+            find_results = partial(_find_backup_copy, copies, record, earlier_results)
         elif action in _CREATIONS and record.state is StepState.UNCERTAIN:
-            look = partial(_created, playbook, record, known)
+            find_results = partial(_find_created, playbook, record, earlier_results)
         else:
             continue
         with suppress(HsmctlError):  # the step then stays uncertain
-            if found := within(look, "AWS", clock=clock, deadline=deadline):
-                steps[index] = replace(record, state=StepState.DONE, found=found)
+            if results := within(find_results, "AWS", clock=clock, deadline=deadline):
+                steps[index] = replace(record, state=StepState.DONE, found=results)
     return replace(operation, steps=tuple(steps))
 
 
-def _created(playbook: Callable[[], Playbook], record: StepRecord, known: StepResults) -> StepResults | None:
-    look = playbook().runners[record.step.action].look
-    if look:
-        return look(record.step, known)
+def _find_created(
+    playbook: Callable[[], Playbook], record: StepRecord, earlier_results: StepResults
+) -> StepResults | None:
+    """Return the results of a creating step if AWS shows that it has happened; otherwise None."""
+    find_results = playbook().runners[record.step.action].look
+    if find_results:
+        return find_results(record.step, earlier_results)
     return None
 
 
-def _copy(copies: Copies, record: StepRecord, known: StepResults) -> StepResults | None:
-    earlier = known.get("known_copies", "").split()
+def _find_backup_copy(copies: Copies, record: StepRecord, earlier_results: StepResults) -> StepResults | None:
+    """Return the id of the step's backup copy, if exactly one copy has appeared since the step began."""
+    earlier_ids = earlier_results.get("known_copies", "").split()
     inputs = record.step.inputs
-    new = [each for each in copies(inputs["backup"], inputs["region"]) if each.backup_id not in earlier]
-    if len(new) == 1:
-        return {"copy_id": new[0].backup_id}
+    new_copies = [
+        backup for backup in copies(inputs["backup"], inputs["region"]) if backup.backup_id not in earlier_ids
+    ]
+    if len(new_copies) == 1:
+        return {"copy_id": new_copies[0].backup_id}
     return None

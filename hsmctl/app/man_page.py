@@ -1,4 +1,8 @@
-"""The man page hsmctl(1), made from the declarations of the commands; `scripts/manual` writes it to its file."""
+"""Generates the man page hsmctl(1) from the click declarations of the commands.
+
+`scripts/manual` calls `man_page` and writes the result to its file. A noun is a group of commands, such as `key`, and a
+verb is one command in it.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,7 @@ ENVIRONMENT = {
 
 
 def man_page() -> str:
-    """The page in the macros of man(7)."""
+    """Return the whole page as troff source with the macros of man(7)."""
     return "\n".join(_lines()) + "\n"
 
 
@@ -44,65 +48,66 @@ def _lines() -> Iterator[str]:
     context = click.Context(root, info_name="hsmctl", max_content_width=100)
     yield from ('.TH HSMCTL 1 "" "hsmctl" "User Commands"', ".ad l")
     yield from (".SH NAME", "hsmctl \\- operator's console for AWS CloudHSM")
-    yield from (".SH SYNOPSIS", ".B hsmctl", _escaped("[OPTIONS] NOUN VERB [ARGS]..."))
+    yield from (".SH SYNOPSIS", ".B hsmctl", _escape("[OPTIONS] NOUN VERB [ARGS]..."))
     yield ".SH OPTIONS"
     yield "Every command has these options, before the noun or after the verb."
-    yield from _options(SHARED, context)
+    yield from _option_lines(SHARED, context)
     yield ".SH COMMANDS"
     for noun in NOUNS:
-        yield from _command(root.get_command(context, noun), context)
+        yield from _command_lines(root.get_command(context, noun), context)
     yield ".SH EXIT STATUS"
-    for code, says in EXIT_CODES.items():
-        yield from _item(str(int(code)), says)
+    for code, description in EXIT_CODES.items():
+        yield from _item_lines(str(int(code)), description)
     yield "With -o nagios: 0 OK, 1 warning, 2 critical, 3 unknown."
     yield ".SH ENVIRONMENT"
-    for name, says in ENVIRONMENT.items():
-        yield from _item(name, says)
+    for name, description in ENVIRONMENT.items():
+        yield from _item_lines(name, description)
     yield ".SH EXAMPLES"
-    yield from _examples(EXAMPLES)
-    yield from (".SH SEE ALSO", _escaped("`hsmctl help` lists the pages of the manual."))
+    yield from _example_lines(EXAMPLES)
+    yield from (".SH SEE ALSO", _escape("`hsmctl help` lists the pages of the manual."))
 
 
-def _command(command: click.Command | None, parent: click.Context) -> Iterator[str]:
-    """A verb, or every verb of a noun."""
+def _command_lines(command: click.Command | None, parent: click.Context) -> Iterator[str]:
+    """Yield the section of a verb, or the sections of all verbs of a noun."""
     if not isinstance(command, Noun | Verb):
         return
     context = click.Context(command, parent, command.name)
     if isinstance(command, Noun):
         for verb in command.verbs:
-            yield from _command(verb, context)
+            yield from _command_lines(verb, context)
         return
-    usage = [each for each in command.collect_usage_pieces(context) if each != "[OPTIONS]"]
-    yield f".SS {_escaped(' '.join((context.command_path.partition(' ')[2], *usage)))}"
-    for place, paragraph in enumerate((command.help or "").split("\n\n")):
-        yield from [".PP"] if place else []
-        yield _escaped(" ".join(paragraph.split()))
-    own = [each for each in command.get_params(context) if isinstance(each, click.Option)]
-    yield from _options([each for each in own[:-1] if not isinstance(each, Shared)], context)
-    yield from _examples(command.examples)
+    usage = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
+    yield f".SS {_escape(' '.join((context.command_path.partition(' ')[2], *usage)))}"
+    for index, paragraph in enumerate((command.help or "").split("\n\n")):
+        yield from [".PP"] if index else []
+        yield _escape(" ".join(paragraph.split()))
+    options = [parameter for parameter in command.get_params(context) if isinstance(parameter, click.Option)]
+    yield from _option_lines([option for option in options[:-1] if not isinstance(option, Shared)], context)
+    yield from _example_lines(command.examples)
 
 
-def _options(options: Sequence[click.Option], context: click.Context) -> Iterator[str]:
+def _option_lines(options: Sequence[click.Option], context: click.Context) -> Iterator[str]:
     for option in options:
         record = named_for_help(option).get_help_record(context)
-        yield from _item(*record) if record else ()
+        yield from _item_lines(*record) if record else ()
     yield ".PP"
 
 
-def _item(name: str, says: str) -> Iterator[str]:
-    breakable_name = _escaped(name).replace("|", r"|\:")  # a list of choices can be longer than a line
-    yield from (".TP", f".B {breakable_name}", _escaped(" ".join(says.split())))
+def _item_lines(name: str, description: str) -> Iterator[str]:
+    """Yield a tagged paragraph: a name in bold, and its description."""
+    breakable_name = _escape(name).replace("|", r"|\:")  # a list of choices can be longer than a line
+    yield from (".TP", f".B {breakable_name}", _escape(" ".join(description.split())))
 
 
-def _examples(examples: Sequence[str]) -> Iterator[str]:
+def _example_lines(examples: Sequence[str]) -> Iterator[str]:
     yield from (".PP", ".nf", ".RS")
-    yield from map(_escaped, examples)
+    yield from map(_escape, examples)
     yield from (".RE", ".fi")
 
 
-def _escaped(text: str) -> str:
-    """Text for troff: a backslash, a minus and a quote as they are typed, and no line that is a request."""
-    escaped = re.sub(r"[\\'-]", lambda found: {"\\": r"\e", "-": r"\-", "'": r"\(aq"}[found[0]], text)
+def _escape(text: str) -> str:
+    """Escape backslashes, hyphens and quotes for troff, and keep a leading dot from starting a request."""
+    escaped = re.sub(r"[\\'-]", lambda match: {"\\": r"\e", "-": r"\-", "'": r"\(aq"}[match[0]], text)
     if escaped.startswith("."):
         return f"\\&{escaped}"
     return escaped

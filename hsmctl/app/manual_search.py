@@ -1,4 +1,8 @@
-"""Finds the sections of the manual that are about some words."""
+"""Searches the manual for the sections that contain all of some words.
+
+`hsmctl help WORDS` calls `search_manual` if the words name neither a page nor a command. The search ignores case and
+code blocks, and a word also matches longer words that begin with it.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from hsmctl.base.manual_pages import manual_text, page_names
 
 _MOST_MATCHES = 8
 _NOT_SEARCHED = ("commands", "maintaining")
-"""The first repeats the help texts, and the second is not for operators."""
+"""Pages to skip: `commands` repeats the help texts, and `maintaining` is not for operators."""
 _HEADING = re.compile(r"^#{1,3} (.+)\n", re.MULTILINE)
 _CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"\[([^\]]+)\]\([^)]+\)")
@@ -24,7 +28,7 @@ class ManualMatch:
     page: str
     heading: str
     says: str
-    """Its first sentence with the first word, or else its first sentence."""
+    """The section's first sentence that has the first word, or else its very first sentence."""
 
 
 def search_manual(words: Sequence[str]) -> tuple[ManualMatch, ...]:
@@ -50,6 +54,6 @@ def _sections() -> Iterator[tuple[str, str, str]]:
 
 
 def _sentence_with(pattern: re.Pattern[str], text: str) -> str:
-    """Return a sentence, an item of a list or a row of a table."""
+    """Return the first sentence, list item or table row that matches the pattern, or else the very first."""
     statements = [" ".join(statement.split()).strip("|- ") for statement in _END_OF_STATEMENT.split(text.strip())]
     return next(filter(pattern.search, statements), statements[0]).replace(" | ", ": ")

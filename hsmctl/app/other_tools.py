@@ -1,4 +1,8 @@
-"""Finds the command of hsmctl that someone means who types one of aws or kubectl, which put the verb first."""
+"""Translates a command in the style of aws or kubectl into the matching command of hsmctl.
+
+Those tools put the verb first, as in `get clusters`, and hsmctl puts the noun first. `app/root.py` calls
+`meant_command` for an unknown command, and offers the result as "did you mean". Nothing is run.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,7 @@ _PHRASES: Mapping[str, str] = {
     "put resource policy": "backup share",
     "delete resource policy": "backup unshare",
 }
-"""Commands that differ by more than the order of their words."""
+"""The commands that differ by more than the order of their words, by the other tool's words."""
 _VERBS: Mapping[str, Sequence[str]] = {
     "get": ("list",),
     "describe": ("show", "list"),
@@ -41,7 +45,7 @@ _VERBS: Mapping[str, Sequence[str]] = {
     "delete": ("delete", "remove"),
     "rm": ("delete", "remove"),
 }
-"""What a noun of hsmctl may call these verbs."""
+"""For a verb of the other tools, the verbs of hsmctl to try, in order."""
 
 
 def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
@@ -56,6 +60,7 @@ def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
 
 
 def _command_of(root: click.Group, typed_noun: str, typed_verb: str) -> str | None:
+    """Return hsmctl's command for a noun, which may be plural, and a verb; None if there is none."""
     context = click.Context(root)
     noun = root.get_command(context, typed_noun) or root.get_command(context, typed_noun.removesuffix("s"))
     if not isinstance(noun, click.Group):

@@ -1,4 +1,10 @@
-"""Find out which secrets an operation would prompt for, and take and test them before it starts."""
+"""Finds the secrets that an operation would prompt for, and collects and tests them before it starts.
+
+An operation is a change that is run step by step. The terminal UI asks for all its secrets in advance: it shows
+`PlanSecrets.questions`, passes the answers to `accept`, and then runs the operation with `playbook`, which has the
+functions for the steps. Each prompt is discovered by reading the secret with a prompt function that raises an
+exception.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +29,7 @@ class Question:
 
     prompt: Prompt
     is_new: bool = False
-    """Whether it is to be typed twice."""
+    """Whether it is a new secret, which must be typed twice."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,7 +41,7 @@ class Refusal:
 
 
 class _Unanswered(Exception):
-    """Ends the reading of a secret that would have to be typed."""
+    """Raised instead of prompting, to find out which prompt a secret needs."""
 
     def __init__(self, prompt: Prompt) -> None:
         super().__init__()
@@ -43,10 +49,10 @@ class _Unanswered(Exception):
 
 
 class PlanSecrets:
-    """The secrets of one operation. They stay with its playbook: no other change uses or forgets them."""
+    """The secrets of one operation. They are cached separately, so no other change uses or clears them."""
 
     def __init__(self, connection: Connection, operation: Operation) -> None:
-        """What was typed while the plan was made is taken over."""
+        """Copy the connection, with the secrets that were typed while the plan was made."""
         self._ask = connection.ask
         self._connection = connection.for_change()
         self._connection.use(PlannedTokens).use_planned_host(operation.plan)
@@ -56,8 +62,8 @@ class PlanSecrets:
         """Runs the operation with the accepted answers."""
 
     def questions(self) -> tuple[Question, ...]:
-        """What the unfinished steps would prompt for, each once."""
-        for secret in self._needed():
+        """Return a question for each secret that the unfinished steps would prompt for."""
+        for secret in self._needed_secrets():
             prompt = self._prompt_of(secret)
             is_known = any(question.prompt == prompt for question in self._secrets)
             if prompt is not None and not is_known:
@@ -65,14 +71,18 @@ class PlanSecrets:
         return tuple(self._secrets)
 
     def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
-        """Keep the answers for the operation, unless one is refused. No login is tried while an answer is unusable."""
-        refusal = self._read(answers) or self._test(answers)
+        """Keep the answers for the operation and return None, or discard them and return the first refusal.
+
+        No login is tried until every answer has been read without an error.
+        """
+        refusal = self._read_answers(answers) or self._test_answers(answers)
         if refusal:
             self._connection.answers.discard(answers.values())
             self._connection.passwords.discard(answers.values())
         return refusal
 
-    def _read(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+    def _read_answers(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+        """Read each secret with its answer in place of the prompt, which caches it; return the first refusal."""
         for question, answer in answers.items():
             self._connection.ask = partial(self._answer, answer)
             try:
@@ -83,7 +93,8 @@ class PlanSecrets:
                 self._connection.ask = self._ask
         return None
 
-    def _test(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+    def _test_answers(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+        """Test each secret, for example by a login, and return the first refusal."""
         for question in answers:
             try:
                 self._secrets[question].test()
@@ -92,6 +103,7 @@ class PlanSecrets:
         return None
 
     def _prompt_of(self, secret: StepSecret) -> Prompt | None:
+        """Return the prompt that reading a secret would show; None if it shows none or fails before."""
         self._connection.ask = partial(self._answer, None)
         try:
             secret.read()
@@ -104,13 +116,15 @@ class PlanSecrets:
         return None
 
     def _answer(self, answer: Secret | None, prompt: Prompt) -> Secret:
+        """Stand in for the prompt function: return `answer`, or raise `_Unanswered` if it is None."""
         if prompt.kind is PromptKind.MFA_CODE:  # it belongs to the AWS session, and expires in 30 seconds
             return self._ask(prompt)
         if answer is None:
             raise _Unanswered(prompt)
         return answer
 
-    def _needed(self) -> Iterator[StepSecret]:
+    def _needed_secrets(self) -> Iterator[StepSecret]:
+        """Yield the secrets of the unfinished steps, and for a resumed operation the logins to its tokens."""
         operation = self.playbook.upgraded(self._operation)
         for record in operation.left:
             runner = self.playbook.runners.get(record.step.action)
@@ -127,6 +141,7 @@ class PlanSecrets:
             yield from map(self._token_login, sorted(token_names))
 
     def _token_login(self, name: str) -> StepSecret:
+        """Return the password of the token with this name as a secret that a login tests."""
         connection = self._connection
         replica = partial(connection.replica, name, self._operation.plan.cluster_id)
         return StepSecret(

@@ -1,4 +1,10 @@
-"""What plans need from other areas: warnings, guards, client hosts, their playbook, and the next command."""
+"""Connects plans with the packages that the code which makes a plan may not import.
+
+A plan describes a change as steps and preconditions. The functions here add warnings to it, guards (preconditions that
+protect keys and clients) and updates of client hosts. Others find its playbook, which has the functions that run its
+steps, and the command to suggest afterwards. `app/root.py` hands them to the commands through the `Session`. Most
+imports are inside the functions, so that commands start quickly.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +44,7 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "sync": ("hsmctl.sync.repair", "KeyRepair"),
     "user": ("hsmctl.access.user", "UserAccounts"),
 }
-"""For the noun that a plan stores, the service whose method `playbook` says how to run it."""
+"""By the noun that a plan stores, the module and class of the service whose `playbook()` runs the plan."""
 _NEXT_BY_ACTION: Mapping[str, Command] = {
     "delete-cluster": Command("backup list", cluster=None),
     "connect-host": Command("status", cluster=SAME_CLUSTER),
@@ -49,6 +55,7 @@ _NEXT_BY_ACTION: Mapping[str, Command] = {
     "delete-hsm": Command("status", cluster=SAME_CLUSTER),
     "create-cluster": Command("hsm add", cluster=SAME_CLUSTER),
 }
+"""The command to suggest after a plan with one of these actions; the first match counts."""
 _NEXT_BY_NOUN: Mapping[str, Command] = {
     "backup": Command("backup list", cluster=None),
     "client": Command("client check", cluster=SAME_CLUSTER),
@@ -63,11 +70,15 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
     "sync": Command("sync check", cluster=SAME_CLUSTER),
     "user": Command("user list", cluster=SAME_CLUSTER),
 }
-"""What to run after a plan: by the first of the actions above that it has, else by its noun."""
+"""The command to suggest after a plan that has none of the actions in `_NEXT_BY_ACTION`."""
 
 
 def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
-    """Return the command that shows or continues the work of a finished plan; `found` are its steps' results."""
+    """Return the command that shows or continues the work of a finished plan.
+
+    Args:
+        step_results: The results of the plan's steps, such as the id of a new cluster.
+    """
     actions = {step.action: step for step in plan.steps}
     cluster = found.get("cluster_id", plan.cluster_id or "")
     command = next(
@@ -104,20 +115,24 @@ def playbook_of(connection: Connection, noun: str) -> Playbook:
     module, name = _PLAYBOOKS[noun]
     from hsmctl.change.saving import saving_playbook
 
-    found = saving_playbook(
+    playbook = saving_playbook(
         connection.use(getattr(import_module(module), name)).playbook(), connection.use_new_settings
     )
-    return replace(found, surroundings=connection.surroundings, afterwards=partial(_recheck, connection))
+    return replace(playbook, surroundings=connection.surroundings, afterwards=partial(_recheck, connection))
 
 
 def _recheck(connection: Connection, plan: Plan) -> None:
+    """After a plan has run, check again the stored problems that it may have fixed."""
     from hsmctl.access.recheck import Rechecks
 
     connection.use(Rechecks).after(plan)
 
 
 def read_ahead(connection: Connection) -> None:
-    """Start to read who created and changed clusters, for `with_warnings`, and the clients, for `with_guards`."""
+    """Start the background reads that `with_warnings` and `with_guards` will need.
+
+    They find out who created and changed the clusters, and which clients the network has.
+    """
     from hsmctl.app.drift import Drift
     from hsmctl.net.collect import NetCollector
     from hsmctl.status.timeline import Timelines
@@ -128,7 +143,11 @@ def read_ahead(connection: Connection) -> None:
 
 
 def with_warnings(connection: Connection, plan: Plan) -> Plan:
-    """Warn about drift, recent changes of others, the services that it can stop and the hosts that it rejects."""
+    """Return the plan with warnings added.
+
+    They concern drift, recent changes by others, services that the plan can stop, and hosts that a restored cluster
+    would reject.
+    """
     from hsmctl.app.drift import Drift
     from hsmctl.integration.rules.deletion_warnings import with_service_warnings
     from hsmctl.status.timeline import Timelines
@@ -142,7 +161,11 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
 
 
 def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
-    """Add the checks that the HSMs which a plan deletes hold no last copy, and that no client needs them."""
+    """Add the preconditions that no HSM to be deleted holds the last copy of a key or is needed by a client.
+
+    Args:
+        waivers: The operator's reasons for overriding such checks.
+    """
     from hsmctl.access.reach_check import ReachCheck
     from hsmctl.sync.removal_check import RemovalCheck
 
@@ -152,7 +175,10 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
 
 
 def end_if_parked(session: Session, cluster: Cluster) -> None:
-    """Answer for a check of a parked cluster, also in the areas that cannot import `cluster`."""
+    """End a check early with an answer if the cluster is parked, which means kept without HSMs on purpose.
+
+    It is here for the packages that may not import `cluster`.
+    """
     if not cluster.active_hsms:
         from hsmctl.cluster.commands import parked
 
@@ -167,7 +193,10 @@ def blocked_zones(connection: Connection, cluster: Cluster) -> Mapping[str, int]
 
 
 def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
-    """Return a plan that adds or deletes HSMs, with and without updates of the client hosts; None for any other."""
+    """Return both variants of a plan, with and without updates of the client hosts.
+
+    Return None if the plan neither adds nor deletes HSMs.
+    """
     if not any(step.action in ("wait-hsm", "delete-hsm") for step in plan.steps):
         return None
     from hsmctl.access.client_updates import ClientUpdates
@@ -186,7 +215,11 @@ def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> 
 
 
 def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool) -> tuple[LeftBehind, ...]:
-    """Return what an operation leaves unless it is finished; AWS can be asked for ids that were not recorded."""
+    """Return the resources that remain if an operation is not finished.
+
+    Args:
+        ask_aws: Whether to ask AWS for the ids that the journal did not record.
+    """
     from hsmctl.app.left_behind import left_behind, with_ids
     from hsmctl.cluster.io.backups import AwsBackups
 

@@ -1,4 +1,9 @@
-"""The command `hsmctl` itself: its nouns, imported when they are used, and the exit code for every error."""
+"""The root of the command tree, and `run`, which executes one command line.
+
+Commands have the form `hsmctl NOUN VERB`. A noun's module is imported only when it is used, so the top-level help is
+written from the tables here. `__main__.py` calls `run`, which creates the `Session` for the command, and turns every
+error into a message and an exit code.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +93,7 @@ _SECTIONS: Mapping[str, Mapping[str, str]] = {
     },
 }
 NOUNS: Mapping[str, str] = {noun: says for nouns in _SECTIONS.values() for noun, says in nouns.items()}
-"""Each noun is a module of this package with an attribute `noun`; this text is shown without importing it."""
+"""The help line of each noun, which can be shown without importing the noun's module."""
 _RARE = ("team", "journal", "token", "quorum", "mtls", "login", "iam", "completion", "version")
 """The nouns that only --help-all describes."""
 
@@ -125,7 +130,7 @@ MODULES: Mapping[str, str] = {
     "completion": "hsmctl.app.commands.completion",
     "version": "hsmctl.app.commands.version",
 }
-"""Where each noun is declared: a module with a `noun` in it."""
+"""The module of each noun. Its attribute `noun` is the click command or group."""
 
 EXAMPLES = ("hsmctl --lab sync check", "hsmctl -c prod cluster list -o json", "hsmctl ui --lab")
 _EPILOG = """\
@@ -138,7 +143,7 @@ With -o nagios: 0 OK, 1 warning, 2 critical, 3 unknown.
 
 
 class Root(click.Group):
-    """hsmctl itself."""
+    """The top-level click group, which imports nouns on demand and writes the help in sections."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
         """Return the nouns."""
@@ -153,13 +158,15 @@ class Root(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the daily commands, then the other nouns."""
-        everything = shows_everything(ctx)
+        shows_all = shows_everything(ctx)
         width = max(map(len, DAILY))
-        folded = () if everything else _RARE
+        folded = () if shows_all else _RARE
         for title, lines in {"Daily commands": DAILY, **_SECTIONS}.items():
-            left_out = () if everything or lines is DAILY else (*DAILY, *folded)
+            left_out = () if shows_all or lines is DAILY else (*DAILY, *folded)
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), says) for name, says in lines.items() if name not in left_out])
+                formatter.write_dl(
+                    [(name.ljust(width), help_line) for name, help_line in lines.items() if name not in left_out]
+                )
         write_folded(formatter, "More commands", folded)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -191,10 +198,13 @@ def run(
     environ: Mapping[str, str] = os.environ,
     age: Callable[[], float] = lambda: 0.0,
 ) -> int:
-    """Run one command line and return its exit code; `age` returns the age of the process in seconds.
+    """Run one command line and return its exit code.
 
-    Raises:
-        BrokenPipeError: the reader of standard output closed the pipe.
+    Raises BrokenPipeError if the reader of standard output closed the pipe.
+
+    Args:
+        connect: Replaces the function that opens the connection; tests use it.
+        age: Returns the age of the process in seconds.
     """
     arguments = _split_short_options(arguments)
     out = Output(
@@ -232,8 +242,8 @@ def run(
     except Exception as bug:  # noqa: BLE001 - any other exception is an error of this machine or a bug
         from hsmctl.app.bug_report import bug_report, machine_error
 
-        if found := machine_error(bug):
-            return out.error(found, found.exit_code, lab=session.names_lab)
+        if local_error := machine_error(bug):
+            return out.error(local_error, local_error.exit_code, lab=session.names_lab)
         return out.error(bug_report(bug, environ, out.say), ExitCode.BUG, lab=session.names_lab)
     return code
 
@@ -251,15 +261,15 @@ def _invoke(arguments: Sequence[str], session: Session) -> int:
     except click.exceptions.Exit as end:
         return end.exit_code
     except NoArgsIsHelpError as error:
-        session.out.text_on_stderr(_screenful() if error.ctx.command is root else error.format_message())
+        session.out.text_on_stderr(_short_help() if error.ctx.command is root else error.format_message())
         return ExitCode.USAGE
     except click.ClickException as error:
         raise complaint(error, arguments) from error
     return int(code or ExitCode.OK)
 
 
-def _screenful() -> str:
-    """Return what `hsmctl` alone shows; it fits 24 lines of 80 columns."""
+def _short_help() -> str:
+    """Return the help that `hsmctl` shows without arguments; it fits 24 lines of 80 columns."""
     width = max(map(len, DAILY))
     other_nouns = ", ".join(noun for noun in NOUNS if noun not in DAILY)
     lines = [
@@ -268,7 +278,7 @@ def _screenful() -> str:
         f"  {root.help}",
         "",
         "Daily commands:",
-        *(f"  {name.ljust(width)}  {says}" for name, says in DAILY.items()),
+        *(f"  {name.ljust(width)}  {help_line}" for name, help_line in DAILY.items()),
         "",
         *textwrap.wrap(f"More: {other_nouns}", 79, subsequent_indent="  "),
         "",
@@ -279,21 +289,23 @@ def _screenful() -> str:
 
 
 def complaint(error: click.ClickException, arguments: Sequence[str] = ()) -> UsageError:
-    """Convert an error of click into an error of hsmctl."""
+    """Convert an error of click into a `UsageError`, with a suggestion if a word looks mistyped."""
     context = error.ctx if isinstance(error, click.UsageError) else None
     path = context.command_path if context else "hsmctl"
     message = error.message if isinstance(error, NoSuchOption | NoSuchCommand) else error.format_message()
     message = " ".join(map(str.strip, message.splitlines()))
-    near = _nearest(error, context, arguments)
+    suggestion = _suggest_correction(error, context, arguments)
     return UsageError(
         path.removeprefix("hsmctl").strip() or "command line",
         f"{message[:1].lower()}{message[1:]}".rstrip("."),
-        f"did you mean {near}?" if near else f"{path} --help",
+        f"did you mean {suggestion}?" if suggestion else f"{path} --help",
     )
 
 
-def _nearest(error: click.ClickException, context: click.Context | None, arguments: Sequence[str]) -> str | None:
-    """Return the most similar option or command."""
+def _suggest_correction(
+    error: click.ClickException, context: click.Context | None, arguments: Sequence[str]
+) -> str | None:
+    """Return the option or command that was probably meant; None if there is no similar one."""
     from difflib import get_close_matches
 
     from hsmctl.app.other_tools import meant_command
@@ -303,8 +315,8 @@ def _nearest(error: click.ClickException, context: click.Context | None, argumen
     if isinstance(error, NoSuchCommand) and context and isinstance(context.command, click.Group):
         nouns = context.command_path.split()[1:]
         rest = dropwhile(lambda word: word != error.command_name, arguments)
-        if meant := meant_command(root, [*nouns, *rest]):
-            return f"hsmctl {meant}"
+        if command := meant_command(root, [*nouns, *rest]):
+            return f"hsmctl {command}"
         return next(iter(get_close_matches(error.command_name, context.command.list_commands(context), 1)), None)
     return None
 
@@ -322,13 +334,13 @@ def _split_short_options(arguments: Sequence[str]) -> list[str]:
 
 def _typed_format(arguments: Sequence[str]) -> Format:
     """Return the value of -o, read before the command line is parsed, so that usage errors have this format too."""
-    found = Format.TABLE
-    for word, after in zip(arguments, [*arguments, ""][1:], strict=True):
-        value = after if word in ("-o", "--output") else word.removeprefix("--output=").removeprefix("-o")
+    output_format = Format.TABLE
+    for word, next_word in zip(arguments, [*arguments, ""][1:], strict=True):
+        value = next_word if word in ("-o", "--output") else word.removeprefix("--output=").removeprefix("-o")
         if word == "--":
             break
         if word == "--json":
-            found = Format.JSON
+            output_format = Format.JSON
         if word.startswith(("-o", "--output")) and value in list(Format):
-            found = Format(value)
-    return found
+            output_format = Format(value)
+    return output_format

@@ -1,4 +1,5 @@
-"""Tests what hsmctl assumes about CloudHSM against one cluster, by reading only.
+"""Tests hsmctl's assumptions about CloudHSM against one cluster, for `hsmctl doctor`.
 
-The page `limits` lists the assumptions under the same names. No key is used, and only stored passwords are tried.
+The tests only read: they use no key, and try only stored passwords. The manual page `limits` lists the assumptions
+under the same names. `run.py` is the entry point.
 """

@@ -1,6 +1,7 @@
-"""Takes names, ids and addresses out of what a cluster has printed, so that a report can leave the company.
+"""Removes names, ids and addresses from a cluster's output, so that a bug report can leave the company.
 
-A text keeps only options, small numbers, and the words in ordinary_words.txt.
+`report.py` uses it for the file that `doctor --out` writes. It works with an allow list: a text keeps only options,
+small numbers, and the words in ordinary_words.txt. A member is a key of a JSON object.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _LONGEST_TEXT = 400
 
 
 class Anonymizer:
-    """Rewrites texts and the names of members."""
+    """Redacts messages, and the names of JSON members and log fields."""
 
     def __init__(self, private_names: Iterable[str]) -> None:
         """`private_names` are hidden even if they are ordinary words: users, labels, hosts and clusters."""
@@ -35,13 +36,16 @@ class Anonymizer:
         lower_line = line.lower()
         for name in sorted((name for name in self._private_names if name in lower_line), key=len, reverse=True):
             line = re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", HIDDEN, line, flags=re.IGNORECASE)
-        return _TOKEN.sub(self._token, line)[:_LONGEST_TEXT]
+        return _TOKEN.sub(self._redact_token, line)[:_LONGEST_TEXT]
 
     def member(self, name: str, *, may_be_name: bool = False) -> str:
-        """Return the name of a JSON member or a log field, unless it may be that of a user or key.
+        """Return the name of a JSON member or a log field, or `HIDDEN` if it may name a user or a key.
 
-        A new member can have any name. If it `may_be_name`, as in an object that holds only objects, it must
-        consist of ordinary words.
+        A member that is new in cloudhsm-cli can have any name, so names are not normally limited to ordinary words.
+
+        Args:
+            may_be_name: Whether the member may be named after a user or key, as in an object that holds only objects.
+                It must then consist of ordinary words.
         """
         if not _MEMBER.fullmatch(name) or name.lower() in self._private_names or _ID.search(name):
             return HIDDEN
@@ -49,11 +53,13 @@ class Anonymizer:
             return HIDDEN
         return name
 
-    def _token(self, match: re.Match[str]) -> str:
+    def _redact_token(self, match: re.Match[str]) -> str:
+        """Return the matched word if it is harmless, and otherwise `HIDDEN` with the word's final punctuation."""
         word = match[0].rstrip(".:!?")
         if _HARMLESS.fullmatch(word) or self._is_ordinary(word):
             return match[0]
         return HIDDEN + match[0].removeprefix(word)
 
     def _is_ordinary(self, name: str) -> bool:
+        """Return whether every part of a name, such as `keyType` or `key-type`, is an ordinary word."""
         return bool(_PLAIN.fullmatch(name)) and all(word.lower() in self._words for word in _WORD.findall(name))

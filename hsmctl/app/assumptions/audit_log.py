@@ -1,4 +1,9 @@
-"""Tests the assumptions about the audit logs, and keeps the names of their fields for the report."""
+"""Tests hsmctl's assumptions about the HSMs' audit logs in CloudWatch Logs, for `hsmctl doctor`.
+
+It samples the last week of up to two HSMs, and checks the format of the entries, the searches that hsmctl relies on,
+and how fast a new key reaches another HSM. Each test returns a `Tested` result. The sampled entries are kept, so that
+`report.py` can list the names of their fields in a bug report.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +27,15 @@ _NEW_PAIR = "CN_GENERATE_KEY_PAIR"
 _PERIOD = timedelta(days=7)
 _MOST_HSMS = 2
 _MOST_SEARCHES = 4
-"""For each HSM. Each search leaves out the opcodes that were seen, so that a busy log shows its rare ones too."""
+"""The number of searches for each HSM. Each search excludes the opcodes that were already seen, so that a busy log
+shows its rare opcodes too."""
 _MOST_LEFT_OUT = 24
-"""So many opcodes fit into a filter pattern."""
+"""The number of excluded opcodes that fit into one filter pattern."""
 _NO_ENTRIES = not_tested("no entries were read; see audit-log")
 
 
 class AuditLogAssumptions:
-    """The tests of the audit logs. They run in turn, because later ones use the entries that the first has read."""
+    """The tests of the audit logs. They must run in order: the first reads the entries for the others."""
 
     def __init__(self, connection: Connection, cluster: Cluster) -> None:
         self._log = connection.use(AwsAuditLog)
@@ -47,25 +53,30 @@ class AuditLogAssumptions:
 
     def tests(self) -> Mapping[str, Callable[[], Tested]]:
         """Return each test by the name of its assumption."""
-        return {"audit-log": self._format, "audit-search": self._search, "key-sync-time": self._copy_time}
+        return {
+            "audit-log": self._test_format,
+            "audit-search": self._test_searches,
+            "key-sync-time": self._test_key_sync_time,
+        }
 
-    def _format(self) -> Tested:
+    def _test_format(self) -> Tested:
+        """Read sample entries, and test that they have the fields that hsmctl parses."""
         cluster_id = self._cluster.cluster_id
-        # The stream that is named after the cluster is that of its certificates.
+        # The stream that is named after the cluster logs its certificates, and belongs to no HSM.
         streams = [name for name in self._log.streams(cluster_id, self._since) if name != cluster_id]
-        if foreign := [name for name in streams if not name.startswith("hsm-")]:
-            return wrong(f"{len(foreign)} of {len(streams)} log streams are not named after an HSM")
+        if other_streams := [name for name in streams if not name.startswith("hsm-")]:
+            return wrong(f"{len(other_streams)} of {len(streams)} log streams are not named after an HSM")
         hsm_ids = [hsm.hsm_id for hsm in self._cluster.active_hsms if hsm.hsm_id in streams]
         unreadable = sum(self._read_samples(hsm_id) for hsm_id in hsm_ids[:_MOST_HSMS])
         entries = self.entries
-        surprises = sorted({_lack_text(entry) for entry in entries if entry.lacks})
+        differences = sorted({_describe_missing_fields(entry) for entry in entries if entry.lacks})
         pairs = [entry for entry in entries if entry.opcode == _NEW_PAIR and entry.code == SUCCESS]
         if any(len(entry.handles) == 1 for entry in pairs):
-            surprises.append(f"entries of {_NEW_PAIR} have only one readable key handle")
+            differences.append(f"entries of {_NEW_PAIR} have only one readable key handle")
         if unreadable:
-            surprises.append(f"{unreadable:,} of {len(entries) + unreadable:,} entries have an unknown format")
-        if surprises:
-            return wrong("; ".join(surprises))
+            differences.append(f"{unreadable:,} of {len(entries) + unreadable:,} entries have an unknown format")
+        if differences:
+            return wrong("; ".join(differences))
         if not entries:
             fix = "after a login, run it again: " + Command("doctor", cluster=None)
             return not_tested(f"no HSM has logged anything for {lasting(_PERIOD)}", fix)
@@ -83,13 +94,13 @@ class AuditLogAssumptions:
             entries += page.entries
             self.unreadable_texts += page.unreadable_texts
             # The space keeps CN_GENERATE_KEY from matching CN_GENERATE_KEY_PAIR.
-            seen = tuple(dict.fromkeys(f"{entry.opcode} " for entry in entries))[:_MOST_LEFT_OUT]
-            if page.unreadable or page.cut_at is None or seen == left_out:
+            seen_opcodes = tuple(dict.fromkeys(f"{entry.opcode} " for entry in entries))[:_MOST_LEFT_OUT]
+            if page.unreadable or page.cut_at is None or seen_opcodes == left_out:
                 return page.unreadable
-            left_out = seen
+            left_out = seen_opcodes
         return 0
 
-    def _search(self) -> Tested:
+    def _test_searches(self) -> Tested:
         """Test the searches by which hsmctl avoids reading whole logs."""
         hsm_id, entries = max(self._entries_by_hsm.items(), key=lambda item: len(item[1]), default=("", []))
         if not entries:
@@ -107,7 +118,8 @@ class AuditLogAssumptions:
                 return wrong("a search for the handle of a key does not find its entries")
         return holds("CloudWatch Logs filters the entries, and returns the newest first")
 
-    def _copy_time(self) -> Tested:
+    def _test_key_sync_time(self) -> Tested:
+        """Test that each new key in the samples reached another HSM within the time `SETTLED`."""
         entries = [entry for entry in self.entries if entry.code == SUCCESS]
         if not entries:
             return _NO_ENTRIES
@@ -127,6 +139,6 @@ class AuditLogAssumptions:
         return self._log.entries(self._cluster.cluster_id, hsm_id, self._since, self._until, search=search, most=most)
 
 
-def _lack_text(entry: AuditEntry) -> str:
+def _describe_missing_fields(entry: AuditEntry) -> str:
     opcode = matching(OPCODE, [entry.opcode]) or "an unknown opcode"
     return f"entries of {opcode} have no readable {' or '.join(entry.lacks)}"

@@ -1,4 +1,9 @@
-"""Tests the assumptions about AWS's services: permissions, metrics, events, quotas, AZs and restored clusters."""
+"""Tests hsmctl's assumptions about AWS's services against one cluster, for `hsmctl doctor`.
+
+The tests cover IAM permissions, CloudWatch metrics, CloudTrail events, quotas, AZs and the state of restored clusters.
+They only read. `run.py` runs them in parallel; each returns a `Tested` result, made by `holds`, `wrong` or
+`not_tested`.
+"""
 
 from __future__ import annotations
 
@@ -39,25 +44,26 @@ class AwsAssumptions:
         self._connection = connection
         self._cluster = cluster
         self._clock = connection.clock
-        self._hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
+        self._hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
 
     def tests(self) -> Mapping[str, Callable[[], Tested]]:
         """Return each test by the name of its assumption."""
         return {
-            "permissions": self._permissions,
-            "metrics": self._metrics,
-            "metric-period": self._metric_period,
-            "cloudtrail": self._cloudtrail,
-            "quotas": self._quotas,
-            "zones": self._zones,
-            "restored-cluster": self._restored_cluster,
+            "permissions": self._test_permissions,
+            "metrics": self._test_metrics,
+            "metric-period": self._test_metric_period,
+            "cloudtrail": self._test_cloudtrail,
+            "quotas": self._test_quotas,
+            "zones": self._test_zones,
+            "restored-cluster": self._test_restored_cluster,
         }
 
     def key_counts(self) -> set[int]:
-        """Return the different numbers of keys that the HSMs have reported last."""
+        """Return the distinct values among the latest key counts that the HSMs reported to CloudWatch."""
         return {int(values[-1].value) for values in self._samples(KEY_METRIC).values()}
 
-    def _permissions(self) -> Tested:
+    def _test_permissions(self) -> Tested:
+        """Send one request of each kind that checks need, and report the actions that IAM denies."""
         use = self._connection.use
         cluster = self._cluster
         now = self._clock.now()
@@ -65,7 +71,7 @@ class AwsAssumptions:
             partial(self._connection.account.backups, cluster.cluster_id),
             partial(self._samples, KEY_METRIC),
             partial(use(AwsAuditLog).streams, cluster.cluster_id, now),
-            partial(use(AwsAuditLog).entries, cluster.cluster_id, self._hsms[0], now, now),
+            partial(use(AwsAuditLog).entries, cluster.cluster_id, self._hsm_ids[0], now, now),
             partial(use(AwsCloudTrail).of_operation, "CreateHsm", now - _METRIC_SPAN, now),
             self._connection.key_stores.all,
             partial(self._read_network, NetworkKind.SECURITY_GROUPS, SelectBy.BY_ID, cluster.security_group),
@@ -77,56 +83,64 @@ class AwsAssumptions:
         )
         outcomes = each(reads, lambda read: read(), clock=self._clock)
         errors = [outcome.error for _, outcome in outcomes if isinstance(outcome, Failed)]
-        if denied := sorted({denied_action(error) for error in errors if isinstance(error, Denied)}):
-            return Tested(FindingLevel.WARN, f"IAM denies {', '.join(denied)}", _POLICY)
-        if others := [error for error in errors if not isinstance(error, Conflict)]:  # no log group is no refusal
-            raise others[0]
+        if denied_actions := sorted({denied_action(error) for error in errors if isinstance(error, Denied)}):
+            return Tested(FindingLevel.WARN, f"IAM denies {', '.join(denied_actions)}", _POLICY)
+        if other_errors := [error for error in errors if not isinstance(error, Conflict)]:  # a log group may not exist
+            raise other_errors[0]
         return holds("IAM allows reading clusters, backups, metrics, logs, events, KMS and the VPC")
 
     def _read_network(self, kind: NetworkKind, by: SelectBy, value: str) -> None:
+        """Read network resources from EC2 and discard them; raise an error if that fails."""
         query = NetworkQuery(kind=kind, region=self._cluster.region, select_by=by, values=(value,))
         answer = self._connection.use(AwsNetwork).read(query)
         if isinstance(answer, NetworkFailure):
             raise (Denied if answer.denied else Unreachable)(answer.action, answer.why)
 
     def _samples(self, metric: str) -> Samples:
-        samples = self._connection.use(AwsMetrics).samples(self._cluster.cluster_id, self._hsms, metric, _METRIC_SPAN)
+        """Return the recent values of a metric by HSM id, without the HSMs that have none."""
+        samples = self._connection.use(AwsMetrics).samples(
+            self._cluster.cluster_id, self._hsm_ids, metric, _METRIC_SPAN
+        )
         return {hsm: values for hsm, values in samples.items() if values}
 
-    def _metrics(self) -> Tested:
-        total = len(self._hsms)
-        reporting = {metric: len(self._samples(metric)) for metric in _METRICS}
-        lacking = [
-            f"{metric} ({total - count} of {total} HSMs)" for metric, count in reporting.items() if count < total
+    def _test_metrics(self) -> Tested:
+        """Test that every ACTIVE HSM reports each metric that hsmctl reads."""
+        total = len(self._hsm_ids)
+        hsms_by_metric = {metric: len(self._samples(metric)) for metric in _METRICS}
+        gaps = [
+            f"{metric} ({total - count} of {total} HSMs)" for metric, count in hsms_by_metric.items() if count < total
         ]
-        if not lacking:
+        if not gaps:
             return holds(f"every HSM reports all {len(_METRICS)} metrics")
-        level = FindingLevel.WARN if all(reporting.values()) else FindingLevel.BAD
-        says = f"no values in {lasting(_METRIC_SPAN)} for {', '.join(lacking)}"
+        level = FindingLevel.WARN if all(hsms_by_metric.values()) else FindingLevel.BAD
+        says = f"no values in {lasting(_METRIC_SPAN)} for {', '.join(gaps)}"
         return Tested(level, says, "if the HSMs are new, wait; otherwise: " + BUG_REPORT)
 
-    def _metric_period(self) -> Tested:
+    def _test_metric_period(self) -> Tested:
+        """Test that key counts are at most five minutes apart and at most five minutes old."""
         series = list(self._samples(KEY_METRIC).values())
-        steps = [later.at - earlier.at for values in series for earlier, later in pairwise(values)]
-        if not steps:
+        intervals = [later.at - earlier.at for values in series for earlier, later in pairwise(values)]
+        if not intervals:
             return not_tested(f"{KEY_METRIC} has too few values", "try again in a few minutes")
-        period = min(steps)
+        period = min(intervals)
         delay = max(self._clock.now() - values[-1].at for values in series)
         says = f"one value every {lasting(period)}; the newest is {lasting(delay)} old"
         if max(period, delay) > timedelta(minutes=5):
             return Tested(FindingLevel.WARN, says, BUG_REPORT)
         return holds(says)
 
-    def _cloudtrail(self) -> Tested:
+    def _test_cloudtrail(self) -> Tested:
+        """Test that CloudTrail's CreateHsm events name their cluster."""
         now = self._clock.now()
         events = self._connection.use(AwsCloudTrail).of_operation("CreateHsm", now - timedelta(days=90), now).events
         if not events:
             return not_tested("no HSM was created in the last 90 days")
-        named = sum(any(name.startswith("cluster-") for name in event.mentions) for event in events)
-        says = f"{named} of {len(events)} CreateHsm events name their cluster"
-        return holds(says) if named else wrong(says)
+        with_cluster = sum(any(name.startswith("cluster-") for name in event.mentions) for event in events)
+        says = f"{with_cluster} of {len(events)} CreateHsm events name their cluster"
+        return holds(says) if with_cluster else wrong(says)
 
-    def _quotas(self) -> Tested:
+    def _test_quotas(self) -> Tested:
+        """Test that Service Quotas returns the quotas of clusters and HSMs."""
         placement = self._connection.use(AwsClusterPlacement)
         if placement.quota().documented or placement.hsm_quota().documented:
             says = "Service Quotas returned no values, so the documented defaults are used"
@@ -135,7 +149,8 @@ class AwsAssumptions:
             )
         return holds("Service Quotas has the quotas of clusters and HSMs")
 
-    def _zones(self) -> Tested:
+    def _test_zones(self) -> Tested:
+        """Test that CloudHSM's endpoint service lists every AZ in which the cluster has an ACTIVE HSM."""
         listed_zones = self._connection.use(AwsClusterPlacement).hsm_zones()
         if not listed_zones:
             return not_tested("EC2 lists no AZs for CloudHSM's endpoint service")
@@ -144,11 +159,12 @@ class AwsAssumptions:
             return wrong(f"CloudHSM's endpoint service lacks {counted(len(unlisted_zones), 'AZ')} with an ACTIVE HSM")
         return holds("CloudHSM's endpoint service lists every AZ that has an ACTIVE HSM")
 
-    def _restored_cluster(self) -> Tested:
-        passing_states = (ClusterState.CREATE_IN_PROGRESS, ClusterState.DELETE_IN_PROGRESS)
+    def _test_restored_cluster(self) -> Tested:
+        """Test that restored clusters without HSMs are in a state that hsmctl expects."""
+        transient_states = (ClusterState.CREATE_IN_PROGRESS, ClusterState.DELETE_IN_PROGRESS)
         clusters = self._connection.account.clusters()
         states = {cluster.state for cluster in clusters if cluster.source_backup_id and not cluster.hsms}
-        states.difference_update(passing_states)
+        states.difference_update(transient_states)
         if not states:
             return not_tested("the region has no restored cluster without HSMs")
         says = f"a restored cluster without HSMs is {' or '.join(sorted(state.upper() for state in states))}"

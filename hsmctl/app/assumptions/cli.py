@@ -1,4 +1,12 @@
-"""Tests the assumptions about cloudhsm-cli, in both of its modes, and keeps what it has printed for the report."""
+"""Tests hsmctl's assumptions about cloudhsm-cli on one client host, for `hsmctl doctor`.
+
+hsmctl runs cloudhsm-cli in one of two modes: as an interactive session, or with a single command in each process. A
+console is the adapter that does so. Each mode has a transcript, which records the structure of every answer; its
+surprises are the differences from the format that hsmctl expects.
+
+`run.py` calls the tests, and each returns a `Tested` result. `report.py` puts the transcripts into a bug report, and
+`library.py` reuses the key listing.
+"""
 
 from __future__ import annotations
 
@@ -50,14 +58,14 @@ _NO_KEYS = not_tested("no keys were listed; see cli-keys")
 
 
 class CliAssumptions:
-    """The tests of cloudhsm-cli on one client host. They run in turn, because later ones use what was read before."""
+    """The tests of cloudhsm-cli on one client host. They must run in order, because they share results."""
 
     def __init__(self, connection: Connection, cluster: Cluster) -> None:
         self._connection = connection
         self._cluster = cluster
         self._cluster_id = cluster.cluster_id
         self._host = ""
-        self._setting = CliMode.AUTO
+        self._configured_mode = CliMode.AUTO
         """The host's `cli_mode`."""
         self._mode: CliMode | None = None
         """The mode that hsmctl would use on the host; None until cloudhsm-cli has answered."""
@@ -74,36 +82,42 @@ class CliAssumptions:
     def tests(self) -> Mapping[str, Callable[[], Tested]]:
         """Return each test by the name of its assumption."""
         tests = {
-            "cli-interactive": self._interactive_mode,
-            "cli-version": self._version,
-            "cli-answers": self._answers,
-            "cli-keys": self._keys,
-            "admin-keys": self._admin_keys,
-            "each-hsm": self._each_hsm,
-            "cli-config": self._named_configuration,
-            "retry-mode": self._retry_mode,
-            "quorum-tokens": self._quorum_tokens,
-            "oracle-label": self._oracle_label,
-            "cli-single": self._single_commands,
+            "cli-interactive": self._test_interactive_mode,
+            "cli-version": self._test_version,
+            "cli-answers": self._test_answers,
+            "cli-keys": self._test_keys,
+            "admin-keys": self._test_admin_keys,
+            "each-hsm": self._test_each_hsm,
+            "cli-config": self._test_named_configuration,
+            "retry-mode": self._test_retry_mode,
+            "quorum-tokens": self._test_quorum_tokens,
+            "oracle-label": self._test_oracle_label,
+            "cli-single": self._test_single_commands,
         }
         if not self._connection.host_names(self._cluster):
             return dict.fromkeys(tests, partial(not_tested, "the context has no client host", ADD_CLIENT))
         return tests
 
     @contextmanager
-    def _console(self, mode: CliMode) -> Iterator[CliConsole]:
-        """Open a console in one mode. It and those that services open meanwhile are written to that transcript."""
+    def _open_console(self, mode: CliMode) -> Iterator[CliConsole]:
+        """Open a console in one mode, and record its commands in that mode's transcript.
+
+        Consoles that services open in the meantime use the same mode and transcript.
+        """
         with (
             cli_trial(mode, self.transcripts[mode]),
             self._connection.console.open(self._cluster_id, self._host) as console,
         ):
             yield console
 
-    def _interactive_mode(self) -> Tested:
-        """Choose the host, and let hsmctl find out its mode as on the first day."""
+    def _test_interactive_mode(self) -> Tested:
+        """Choose the client host, and test whether the interactive mode starts there.
+
+        The mode is detected again, as it is when a host is used for the first time.
+        """
         host = self._connection.console.serving_host(self._cluster_id)
-        settings = {entry.name: entry.cli_mode for entry in self._connection.context.clients}
-        self._setting = settings.get(host, CliMode.AUTO)
+        modes_by_host = {entry.name: entry.cli_mode for entry in self._connection.context.clients}
+        self._configured_mode = modes_by_host.get(host, CliMode.AUTO)
         self._host = host
 
         def listen(exchange: CliExchange) -> None:
@@ -119,26 +133,29 @@ class CliAssumptions:
                     self._mode = CliMode.SINGLE
                     return wrong("cluster hsm-info gives no readable answer in either mode", str(error))
             working_mode = console.mode
-        self._mode = CliMode.SINGLE if self._setting is CliMode.SINGLE else working_mode
+        self._mode = CliMode.SINGLE if self._configured_mode is CliMode.SINGLE else working_mode
         if working_mode is CliMode.INTERACTIVE:
             return holds("the interactive mode comes up")
         says = "the interactive mode does not come up, so approvals, MFA and new passwords must be typed by hand"
-        if self._setting is CliMode.SINGLE:
+        if self._configured_mode is CliMode.SINGLE:
             return Tested(FindingLevel.WARN, says, BUG_REPORT)
         return wrong(says)
 
-    def _single_commands(self) -> Tested:
-        """Test the mode that scripts use. A password is sent only if it has just worked, and `cli_mode` allows it."""
+    def _test_single_commands(self) -> Tested:
+        """Test the mode with one command in each process, which scripts use.
+
+        A password is sent only if it has just worked, and if the host's `cli_mode` allows it.
+        """
         if self._mode is None:
             return _NO_CLI
         transcript = self.transcripts[CliMode.SINGLE]
         users = self.listing.listed_by if self.listing else ()
         has_logged_in = bool(users) and self._mode is CliMode.SINGLE
         try:
-            with self._console(CliMode.SINGLE) as console:
+            with self._open_console(CliMode.SINGLE) as console:
                 with suppress(UnknownFormat):  # the transcript has it
                     console.hsms()
-                if users and not has_logged_in and self._setting is CliMode.AUTO:
+                if users and not has_logged_in and self._configured_mode is CliMode.AUTO:
                     with console.login(self._connection.user_login(self._cluster_id, users[0]), Role.CRYPTO_USER):
                         has_logged_in = True
         except PinRefused as error:
@@ -155,7 +172,8 @@ class CliAssumptions:
             return holds("single commands answer, and take the PIN from their environment")
         return holds("single commands answer; none was tried with a login")
 
-    def _version(self) -> Tested:
+    def _test_version(self) -> Tested:
+        """Test that the installed release of cloudhsm-cli suits hsmctl and the HSM type."""
         if not self._host:
             return _NO_CLI
         self.components = self._connection.clients.look(self._host).components
@@ -166,13 +184,16 @@ class CliAssumptions:
         level, says = judge_release(version[0], "hsm2m.medium" if "hsm2" in self._cluster.hsm_type else "")
         return Tested(level, f"cloudhsm-cli {says}", "" if level is FindingLevel.OK else "update the Client SDK")
 
-    def _answers(self) -> Tested:
-        """Run every command that needs no login, also after one has failed, so that one report shows them all."""
+    def _test_answers(self) -> Tested:
+        """Test that the commands which need no login give readable answers.
+
+        All of them run, even after one has failed, so that one report shows every difference.
+        """
         if self._mode is None:
             return _NO_CLI
         serials: set[str] = set()
         errors = []
-        with self._console(self._mode) as console:
+        with self._open_console(self._mode) as console:
             reads: list[Callable[[], object]] = [
                 lambda: serials.update(hsm.serial for hsm in console.hsms()),
                 console.users,
@@ -197,13 +218,14 @@ class CliAssumptions:
             return Tested(FindingLevel.WARN, says, _CLIENT_CHECK)
         return holds("the lists of HSMs, users and policies are readable and complete")
 
-    def _keys(self) -> Tested:
+    def _test_keys(self) -> Tested:
+        """Test that `key list` is readable and complete, and keep the listing for later tests."""
         if self._mode is None:
             return _NO_CLI
         transcript = self.transcripts[self._mode]
         self.has_login_failed = True
         if transcript.surprises([_USER_LIST]):
-            return self._keys_without_user_list(self._mode)
+            return self._test_keys_without_user_list(self._mode)
         with cli_trial(self._mode, transcript):
             listing = self._connection.use(KeyListings).list(self._cluster, self._host)
         self.has_login_failed = self._connection.context_of(self._cluster).user.lower() in listing.errors
@@ -225,7 +247,7 @@ class CliAssumptions:
         return Tested(FindingLevel.OK, says, scope.fix, detail=scope.line)
 
     def _explain_empty(self, listing: ClusterKeyListing) -> Tested:
-        """Return why no user has listed keys, or raise the error of the first who tried."""
+        """Return why no user has listed keys, or raise the error of the first user that tried."""
         for error in listing.errors.values():
             raise error
         if listing.needs_no_login:
@@ -234,7 +256,7 @@ class CliAssumptions:
         untested = not_tested("the context has no crypto user with a stored password", fix)
         return replace(untested, detail=f"the cluster has {some(listing.scope.unlisted_users) or 'none'}")
 
-    def _keys_without_user_list(self, mode: CliMode) -> Tested:
+    def _test_keys_without_user_list(self, mode: CliMode) -> Tested:
         """List the keys of the context's own user, although `user list` cannot show whether that user is locked."""
         user = self._connection.context_of(self._cluster).user
         if user.lower() == KMS_USER or not is_stored(self._connection.checking_source(self._cluster_id, user)):
@@ -242,7 +264,10 @@ class CliAssumptions:
         login = self._connection.user_login(self._cluster_id, user)
         transcript = self.transcripts[mode]
         try:
-            with self._console(mode) as console, console.login(login, Role.CRYPTO_USER, checks_user=False) as session:
+            with (
+                self._open_console(mode) as console,
+                console.login(login, Role.CRYPTO_USER, checks_user=False) as session,
+            ):
                 session.keys()
         except HsmctlError:
             if not transcript.surprises([_KEY_LIST]):
@@ -252,7 +277,7 @@ class CliAssumptions:
             return wrong("; ".join(surprises))
         return holds("key list is readable; only one crypto user was tried")
 
-    def _admin_keys(self) -> Tested:
+    def _test_admin_keys(self) -> Tested:
         """Test whether an admin's `key list` has every user's keys. AWS does not say; nothing depends on it."""
         listing = self.listing
         if self._mode is None or listing is None or all(key.object_class == ObjectClass.PUBLIC for key in listing.keys):
@@ -271,23 +296,25 @@ class CliAssumptions:
             return Tested(FindingLevel.WARN, says)
         return holds(f"an admin lists every key ({visible_keys:,})")
 
-    def _each_hsm(self) -> Tested:
+    def _test_each_hsm(self) -> Tested:
+        """Test that cloudhsm-cli can be limited to one HSM, as `sync check --via each-hsm` needs."""
         if self._mode is None:
             return _NO_CLI
         hsms = [hsm for hsm in self._cluster.active_hsms if hsm.address or hsm.address6]
         if len(hsms) < 2:
             return not_tested("it needs two ACTIVE HSMs")
-        with self._console(self._mode) as console:
+        with self._open_console(self._mode) as console:
             entry = console.configuration().of(self._cluster_id)
             address = hsms[0].addresses_for(entry.addresses if entry else ())[0]
             with console.isolated(()).open(hsms[0].hsm_id, address, end_of_limit(self._connection.clock)) as session:
-                listed = len(session.serials)
-        if listed != 1:
-            says = f"cloudhsm-cli lists {counted(listed, 'HSM')} although it reaches only one"
+                listed_hsms = len(session.serials)
+        if listed_hsms != 1:
+            says = f"cloudhsm-cli lists {counted(listed_hsms, 'HSM')} although it reaches only one"
             return Tested(FindingLevel.WARN, says, "use sync check --via login instead of --via each-hsm")
         return holds("cloudhsm-cli starts with one reachable HSM and lists only that one")
 
-    def _named_configuration(self) -> Tested:
+    def _test_named_configuration(self) -> Tested:
+        """Test that cloudhsm-cli reads the file that CLOUDHSM_CONFIG_FILENAME names."""
         if self._mode is None or not self.transcripts[self._mode].has_answered("cluster hsm-info"):
             return _NO_CLI
         with cli_trial(self._mode), self._connection.console.open(self._cluster_id, self._host) as console:
@@ -296,7 +323,8 @@ class CliAssumptions:
             return holds("cloudhsm-cli reads the file that CLOUDHSM_CONFIG_FILENAME names")
         return Tested(FindingLevel.WARN, "cloudhsm-cli ignores CLOUDHSM_CONFIG_FILENAME", BUG_REPORT)
 
-    def _retry_mode(self) -> Tested:
+    def _test_retry_mode(self) -> Tested:
+        """Test that the configuration file has the retry mode where hsmctl reads it."""
         if not self._host:
             return _NO_CLI
         with self._connection.console.open(self._cluster_id, self._host) as console:
@@ -308,10 +336,11 @@ class CliAssumptions:
             return wrong("the configuration has a setting about retries that hsmctl does not read")
         return not_tested("the configuration has no retry mode")
 
-    def _quorum_tokens(self) -> Tested:
+    def _test_quorum_tokens(self) -> Tested:
+        """Test that the listed lifetime of an open quorum token is the remaining time."""
         if self._mode is None:
             return _NO_CLI
-        with self._console(self._mode) as console:
+        with self._open_console(self._mode) as console:
             seconds_before = _token_seconds(console)
             if not seconds_before:
                 return not_tested("cloudhsm-cli lists no open quorum token without a login")
@@ -321,7 +350,8 @@ class CliAssumptions:
             return wrong("the lifetime of an open quorum token does not run down")
         return holds("the lifetime of an open quorum token runs down")
 
-    def _oracle_label(self) -> Tested:
+    def _test_oracle_label(self) -> Tested:
+        """Test that an Oracle TDE master key has the label by which hsmctl recognizes it."""
         if self.listing is None:
             return _NO_KEYS
         labels = [key.label for key in self.listing.keys if key.label.startswith("ORACLE.TDE")]

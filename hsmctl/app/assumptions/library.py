@@ -1,4 +1,10 @@
-"""Tests the assumptions about the PKCS#11 library, and about how its objects add up to CloudWatch's count."""
+"""Tests hsmctl's assumptions about CloudHSM's PKCS#11 library, for `hsmctl doctor`.
+
+It logs in once, with a stored password, and checks the library's vendor mechanisms and slots. It also compares the keys
+that cloudhsm-cli listed with CloudWatch's key count. `run.py` calls the tests, and each returns a `Tested` result. A
+replica is the token through which the cluster is reached; it is implied if the context has no entry for it and the
+library is searched for on a client host.
+"""
 
 from __future__ import annotations
 
@@ -27,32 +33,34 @@ from hsmctl.token.rules.replica import Replica
 _ML_DSA = ("CLOUDHSM_ML_DSA_KEY_PAIR_GEN", "CLOUDHSM_ML_DSA")
 _WRAPS = tuple(f"CLOUDHSM_AES_KEY_WRAP_{padding}_PAD" for padding in ("NO", "PKCS5", "ZERO"))
 _MECHANISMS = ("CLOUDHSM_AES_GCM", *_WRAPS)
-"""The vendor mechanisms that hsmctl uses on every HSM type; a token lists one by this name if its number is right."""
+"""The vendor mechanisms that hsmctl uses on every HSM type. A token's mechanism gets one of these names only if it has
+the number that hsmctl expects."""
 _FIRST_VENDOR_NUMBER = 0x80000000
 
 
 class LibraryAssumptions:
-    """The tests of the library. They run in turn, after those of cloudhsm-cli, whose results they use."""
+    """The tests of the library. They run in order after those of cloudhsm-cli, whose results they use."""
 
     def __init__(self, connection: Connection, cluster: Cluster, aws: AwsAssumptions, cli: CliAssumptions) -> None:
         self._connection = connection
         self._cluster = cluster
         self._aws = aws
         self._cli = cli
-        self._certificates: int | None = None
+        self._certificate_count: int | None = None
         self._library: TokenFacts | None = None
         self._slot_error: UnknownSlot | None = None
 
     def tests(self) -> Mapping[str, Callable[[], Tested]]:
         """Return each test by the name of its assumption."""
         return {
-            "mechanisms": self._mechanisms,
-            "slots": self._slots,
-            "ml-dsa": self._ml_dsa,
-            "key-counts": self._key_counts,
+            "mechanisms": self._test_mechanisms,
+            "slots": self._test_slots,
+            "ml-dsa": self._test_ml_dsa,
+            "key-counts": self._test_key_counts,
         }
 
-    def _mechanisms(self) -> Tested:
+    def _test_mechanisms(self) -> Tested:
+        """Read the library, keep the result for later tests, and test its vendor mechanisms."""
         connection = self._connection
         try:
             replicas = connection.key_replicas(self._cluster)
@@ -86,7 +94,8 @@ class LibraryAssumptions:
             return wrong(f"the library lacks {', '.join(missing)}" + _unnamed_mechanisms(facts))
         return holds("the library has the expected vendor mechanisms" + _unnamed_mechanisms(facts))
 
-    def _slots(self) -> Tested:
+    def _test_slots(self) -> Tested:
+        """Test that a library which serves several clusters has one slot for this cluster."""
         if self._slot_error:
             return wrong("with one cluster in its configuration, the library has no single slot", str(self._slot_error))
         if self._library is None:
@@ -97,38 +106,41 @@ class LibraryAssumptions:
         return holds("on a host with several clusters, the library has one slot for this one")
 
     def _read_library(self, _: Replica, token: Token) -> TokenFacts:
-        self._certificates = len(token.objects.find({"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}))
+        """Count the token's certificates, and return the token's description."""
+        self._certificate_count = len(token.objects.find({"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}))
         return token.objects.describe()
 
-    def _ml_dsa(self) -> Tested:
+    def _test_ml_dsa(self) -> Tested:
+        """Test that a library which generates ML-DSA keys also lists the expected signing mechanism."""
         if self._library is None:
             return not_tested("the library was not read; see mechanisms")
-        makes, signs = map(self._library.offers, _ML_DSA)
-        if not makes:
+        can_generate, can_sign = map(self._library.offers, _ML_DSA)
+        if not can_generate:
             return not_tested("the library has no ML-DSA")
-        if not signs:
+        if not can_sign:
             return wrong(f"the library lacks {_ML_DSA[1]}")
         return holds(f"the library lists {_ML_DSA[1]}")
 
-    def _key_counts(self) -> Tested:
+    def _test_key_counts(self) -> Tested:
+        """Test that CloudWatch's key count equals the number of listed keys, without certificates."""
         if self._cli.listing is None:
             return not_tested("no keys were listed; see cli-keys")
         scope = self._cli.listing.scope
-        keys = scope.listed_keys
-        certificates = self._certificates
+        listed_keys = scope.listed_keys
+        certificates = self._certificate_count
         counts = self._aws.key_counts()
         if len(counts) != 1:
             return not_tested(
                 "the HSMs report different key counts, or none", Command("sync check", cluster=SAME_CLUSTER)
             )
         (count,) = counts
-        says = f"CloudWatch counts {count:,}, and the crypto users see {counted(keys, 'key')}"
-        if count < keys:
+        says = f"CloudWatch counts {count:,}, and the crypto users see {counted(listed_keys, 'key')}"
+        if count < listed_keys:
             return Tested(FindingLevel.WARN, says, "if keys are new, wait 10 minutes; otherwise: " + BUG_REPORT)
-        if count == keys:
-            about = "certificates are not counted" if certificates else "no certificates were seen"
-            return holds(f"{says}; {about}")
-        if certificates and count == keys + certificates:
+        if count == listed_keys:
+            certificate_note = "certificates are not counted" if certificates else "no certificates were seen"
+            return holds(f"{says}; {certificate_note}")
+        if certificates and count == listed_keys + certificates:
             says += f" and {counted(certificates, 'certificate')}, so a missing certificate looks like a missing key"
             return Tested(FindingLevel.WARN, says)
         if not scope.unlisted:
@@ -139,8 +151,11 @@ class LibraryAssumptions:
 
 
 def _unnamed_mechanisms(facts: TokenFacts) -> str:
-    vendor = (mechanism for mechanism in facts.mechanisms if mechanism.number >= _FIRST_VENDOR_NUMBER)
-    others = [f"{mechanism.number:#x}" for mechanism in vendor if not mechanism.name.startswith("CLOUDHSM_")]
-    if others:
-        return f"; it also has {', '.join(others)}"
+    """Return a clause that lists the vendor mechanisms unknown to hsmctl; empty if there are none."""
+    vendor_mechanisms = (mechanism for mechanism in facts.mechanisms if mechanism.number >= _FIRST_VENDOR_NUMBER)
+    unknown_numbers = [
+        f"{mechanism.number:#x}" for mechanism in vendor_mechanisms if not mechanism.name.startswith("CLOUDHSM_")
+    ]
+    if unknown_numbers:
+        return f"; it also has {', '.join(unknown_numbers)}"
     return ""

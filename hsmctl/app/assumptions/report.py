@@ -1,4 +1,9 @@
-"""The part of a bug report that shows what a cluster has answered, without names, ids or secrets."""
+"""Describes a cluster's answers for the bug report of `doctor --out`, without names, ids or secrets.
+
+The input is what the tests of the assumptions have collected from cloudhsm-cli, its configuration file and the audit
+log. A `Shape` records the types and text values of each member (a key of a JSON object) by its path. The report keeps
+the paths and types, and replaces most values by their form, such as "digits".
+"""
 
 from __future__ import annotations
 
@@ -17,9 +22,9 @@ from hsmctl.host.rules.answer_shapes import ITEM, OBJECT, MemberPath, Shape, dif
 _WORD_MEMBERS = frozenset(
     {"role", "locked", "status", "strategy", "service", "class", "key-type", "cluster-coverage", "key-coverage"}
 )
-"""Members whose texts are words of cloudhsm-cli, and not chosen by the owner."""
+"""Members whose values are fixed words of cloudhsm-cli, and are not chosen by the cluster's owner."""
 _KNOWN_WORDS = frozenset({"true", "false", "full", "inconsistent", "crypto-user", "secret-key", "private-key"})
-"""Texts that are shown under any member, because they tell what a new member means."""
+"""Values that are shown under any member except a label or user name, because they explain a new member."""
 _STRUCTURE = frozenset({"data", "user", "users", "quorum", "cluster", "token", "label", "id", "sign", "verify", "wrap"})
 """Documented members, which stay readable even if a user or a key has the same name."""
 _FORMS = {
@@ -42,7 +47,7 @@ def describe_answers(assumptions: Assumptions, context: Context) -> dict[str, ob
         for command, record in transcript.records.items()
     ]
     shapes = [cli.configuration, *(record.shape for _, _, record in records)]
-    names = [assumptions.cluster.name, *_names_in(context, shapes, audit_log.entries)]
+    names = [assumptions.cluster.name, *_private_names(context, shapes, audit_log.entries)]
     anonymizer = Anonymizer(names)
     unreadable_fields = {_field_names(text, anonymizer) for text in audit_log.unreadable_texts}
     return {
@@ -56,8 +61,8 @@ def describe_answers(assumptions: Assumptions, context: Context) -> dict[str, ob
     }
 
 
-def _names_in(context: Context, shapes: Iterable[Shape], entries: Iterable[AuditEntry]) -> Iterator[str]:
-    """Yield every text that the owner may have chosen."""
+def _private_names(context: Context, shapes: Iterable[Shape], entries: Iterable[AuditEntry]) -> Iterator[str]:
+    """Yield every text that the cluster's owner may have chosen, and that must therefore be redacted."""
     yield from (context.name, context.profile or "", context.user, *context.crypto_users, *context.passwords)
     for client in context.clients:
         yield from (client.name, client.host or "", client.user or "")
@@ -100,6 +105,7 @@ def _describe_shape(shape: Shape, anonymizer: Anonymizer) -> dict[str, str]:
 
 
 def _member_name(path: MemberPath, shape: Shape, anonymizer: Anonymizer) -> str:
+    """Return the last member of a path, redacted if it may be the name of a user or key."""
     name = path[-1]
     if name == ITEM or name in _STRUCTURE or name in _WORD_MEMBERS:
         return name
@@ -132,6 +138,6 @@ def _describe_opcodes(entries: Iterable[AuditEntry], anonymizer: Anonymizer) -> 
 
 
 def _field_names(event: str, anonymizer: Anonymizer) -> str:
-    """Return the names before the colons of an event that is no audit entry for hsmctl."""
+    """Return the redacted field names of a log event that hsmctl could not parse as an audit entry."""
     names = re.findall(r'(?:^|[{,])\s*"?([^:"\n]{1,50}?)"?\s*:', event, re.MULTILINE)
     return ", ".join(anonymizer.member(name, may_be_name=True) for name in names)

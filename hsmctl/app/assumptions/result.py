@@ -1,7 +1,7 @@
-"""The result of testing one assumption.
+"""The result of testing one assumption about CloudHSM, and the functions with which the tests create it.
 
-Its `says` goes into reports that leave the company, so it consists of fixed words, numbers, and texts that match a
-narrow pattern. All else belongs in `detail`.
+`hsmctl doctor` shows each result as a row. The sentence in `says` also goes into bug reports that leave the company, so
+it may contain only fixed words, numbers, and texts that match a narrow pattern. Everything else belongs in `detail`.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ class Tested:
 
     level: FindingLevel
     says: str
-    """Without names, ids or secrets."""
+    """The result as a sentence, without names, ids or secrets."""
     fix: str = ""
+    """The next step for the operator; empty if there is none."""
     detail: str = ""
     """The text of an error, which may contain names and ids."""
     seconds: float = 0.0
@@ -51,7 +52,10 @@ def not_tested(why: str, fix: str = "") -> Tested:
 
 
 def result_of_error(error: HsmctlError) -> Tested:
-    """Return the result of a test that has failed. An answer that hsmctl cannot parse disproves the assumption."""
+    """Return the result of a test that raised an error.
+
+    An answer that hsmctl cannot parse disproves the assumption. Any other error leaves it untested.
+    """
     if isinstance(error, UnknownFormat):
         return wrong("an answer of cloudhsm-cli has an unknown format", str(error))
     why = _REASONS.get(error.exit_code, "there was no usable answer")
@@ -65,11 +69,11 @@ def result_of_error(error: HsmctlError) -> Tested:
 
 
 def denied_action(error: HsmctlError) -> str:
-    """Return the IAM action that an error is about."""
+    """Return the IAM action that an error names, or "access" if it names none."""
     services = "cloudhsm|cloudwatch|cloudtrail|logs|kms|ec2|secretsmanager|ssm"
     return matching(rf"(?:{services}):[A-Z][A-Za-z]+", error.what.split()[:1]) or "access"
 
 
 def matching(pattern: str, texts: Iterable[str]) -> str:
-    """Join the texts that match a pattern, so that no name or id from outside is repeated."""
+    """Sort and join the texts that match a pattern, and drop the others, which may be names or ids."""
     return ", ".join(sorted(text for text in texts if re.fullmatch(pattern, text)))

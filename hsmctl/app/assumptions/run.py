@@ -1,4 +1,9 @@
-"""Runs the tests of all assumptions."""
+"""Runs the tests of all of hsmctl's assumptions about CloudHSM against one cluster.
+
+`hsmctl doctor` calls `Assumptions.run` and shows the results. The tests that need only AWS run in parallel. Those of
+cloudhsm-cli, the PKCS#11 library and the audit log run in order, because they use each other's results. All share the
+command's time limit.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +27,7 @@ _SECONDS_TO_PRINT = 1.0
 
 
 class Assumptions:
-    """The tests of one cluster with an ACTIVE HSM."""
+    """All tests for one cluster, which must have an ACTIVE HSM."""
 
     def __init__(self, connection: Connection, cluster: Cluster) -> None:
         self._clock = connection.clock
@@ -35,15 +40,16 @@ class Assumptions:
     def run(self) -> dict[str, Tested]:
         """Return the result of each test, by the name of its assumption."""
         results = self._run_together(self._aws.tests())
-        in_turn = {**self.cli.tests(), **self._library.tests(), **self.audit_log.tests()}
+        sequential_tests = {**self.cli.tests(), **self._library.tests(), **self.audit_log.tests()}
         # It comes last, because a refusal of its login would keep the other tests from logging in.
-        in_turn["cli-single"] = in_turn.pop("cli-single")
-        for name, test in in_turn.items():
+        sequential_tests["cli-single"] = sequential_tests.pop("cli-single")
+        for name, test in sequential_tests.items():
             PROGRESS.debug("testing %s", name)
             results |= self._run_together({name: test})
         return results
 
     def _run_together(self, tests: Mapping[str, Callable[[], Tested]]) -> dict[str, Tested]:
+        """Run tests in parallel within the time that is left, and turn their errors into results."""
         seconds = seconds_left() - _SECONDS_TO_PRINT
         if seconds <= 0:
             return dict.fromkeys(tests, not_tested("timed out", more_time()))

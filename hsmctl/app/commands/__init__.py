@@ -1,1 +1,1 @@
-"""The commands that belong to no single area."""
+"""The commands that concern hsmctl as a whole, such as `config`, `doctor`, `help`, `operation` and `ui`."""

@@ -1,4 +1,7 @@
-"""`completion`: the script that makes a shell complete the commands of hsmctl."""
+"""The command `completion`, which prints the script that makes a shell complete hsmctl's commands.
+
+click generates the script. `app/root.py` finds the command under the name `noun`, as it does in every command module.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import View
 
 VARIABLE = "_HSMCTL_COMPLETE"
-"""Tells a run that the shell asks for completions."""
+"""The environment variable by which the script asks hsmctl for completions."""
 
 
 @verb("completion", 'eval "$(hsmctl completion bash)"', "hsmctl completion fish")
@@ -22,11 +25,11 @@ def noun(session: Session, shell: str) -> int:
     For bash or zsh, add the first example to ~/.bashrc or ~/.zshrc, with the name of the shell. For fish, save the
     output as ~/.config/fish/completions/hsmctl.fish.
     """
-    kind = get_completion_class(shell)
-    if kind is None:
+    completion_class = get_completion_class(shell)
+    if completion_class is None:
         raise UsageError(f"shell {shell}", "this version of click does not support it", "hsmctl completion bash")
     return session.show_local(
-        VIEW, kind(click.get_current_context().find_root().command, {}, "hsmctl", VARIABLE).source()
+        VIEW, completion_class(click.get_current_context().find_root().command, {}, "hsmctl", VARIABLE).source()
     )
 
 

@@ -1,4 +1,9 @@
-"""`config`: find, show, check and create the configuration file."""
+"""The commands `config check`, `show`, `path`, `init` and `use-context`, and the group `config` itself.
+
+They work on the configuration file, and send nothing to AWS or an HSM. A context is a named group of settings in that
+file, as in kubectl. Each command builds a document, one of the dataclasses here, and a `View` says how it is printed as
+text or JSON. The other `config` commands are in the files beside this one.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +51,7 @@ class ConfigProblem:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigChecked:
-    """A configuration file that can be read, and what would make later commands fail."""
+    """The result of `config check` for a file that could be parsed."""
 
     path: str
     exists: bool
@@ -60,8 +65,8 @@ def check(session: Session) -> int:
 
     Exit 1 if a later command would fail. Nothing is sent to AWS or an HSM.
     """
-    where = config_path(session.environ)
-    contexts = read(where)
+    config_file = config_path(session.environ)
+    contexts = read(config_file)
     findings = [
         problem._replace(key=f"context.{name}.{problem.key}")
         for name, context in contexts.items()
@@ -73,28 +78,37 @@ def check(session: Session) -> int:
         from hsmctl.posture.rules.judge import EVERY_RULE  # slow to import
 
         notes += tuple(unknown_rule_warnings(waivers, EVERY_RULE))
-    lines = key_lines(config_text(where))
+    lines = key_lines(config_text(config_file))
     rows = [
         ConfigProblem(key=key, line=line_of(key, lines), why=why, fix=fix or None)
-        for key, why, fix in (*errors, *_ui_problems(read_ui(where)), *_variable_problems(session.environ, contexts))
+        for key, why, fix in (
+            *errors,
+            *_ui_problems(read_ui(config_file)),
+            *_variable_problems(session.environ, contexts),
+        )
     ]
-    checked = ConfigChecked(path=str(where), exists=where.exists(), contexts=tuple(contexts), problems=tuple(rows))
-    return session.show_local(CHECK, checked, code=ExitCode.NO if rows else ExitCode.OK, warnings=notes)
+    result = ConfigChecked(
+        path=str(config_file), exists=config_file.exists(), contexts=tuple(contexts), problems=tuple(rows)
+    )
+    return session.show_local(CHECK, result, code=ExitCode.NO if rows else ExitCode.OK, warnings=notes)
 
 
 def _ui_problems(ui: Ui) -> Iterator[tuple[str, str, str]]:
-    """Yield what the terminal UI would refuse; it is imported only if the file has settings for it."""
+    """Yield the key, the reason and the fix for each invalid setting of the terminal UI.
+
+    The UI is slow to import, so it is imported only if the file has settings for it.
+    """
     if ui.theme or ui.keys:
         for key, error in import_module("hsmctl.screens").invalid_settings(ui):
             yield key, str(error), config_unset(key) if key == "ui.theme" else error.hint
 
 
 def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> Iterator[tuple[str, str, str]]:
-    """Yield what is wrong with the environment variables of hsmctl."""
-    where = config_path(environ)
+    """Yield the name, the reason and the fix for each wrong HSMCTL_ environment variable."""
+    config_file = config_path(environ)
     context = environ.get("HSMCTL_CONTEXT")
-    if environ.get("HSMCTL_CONFIG") and not where.exists():
-        yield "HSMCTL_CONFIG", f"there is no file {where}", "hsmctl config init"
+    if environ.get("HSMCTL_CONFIG") and not config_file.exists():
+        yield "HSMCTL_CONFIG", f"there is no file {config_file}", "hsmctl config init"
     if context and context not in (LAB, *contexts):
         yield "HSMCTL_CONTEXT", f"there is no context {context}", nearest(context, contexts) or "unset HSMCTL_CONTEXT"
     for name in environ:
@@ -102,15 +116,15 @@ def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> I
             yield name, "hsmctl does not read this variable", hint
 
 
-def _check_lines(checked: ConfigChecked, _: Page) -> Iterator[str]:
-    if checked.exists:
-        mark = Mark.BAD if checked.problems else Mark.PROVED
-        found = counted(len(checked.problems), "problem") if checked.problems else "no errors"
-        yield f"{mark.glyph} {checked.path} has {found}"
-        yield f"  contexts: {', '.join(checked.contexts) or 'none'}"
-    elif not checked.problems:
-        yield f"{Mark.ATTENTION.glyph} {checked.path} does not exist: hsmctl config setup"
-    for problem in checked.problems:
+def _check_lines(result: ConfigChecked, _: Page) -> Iterator[str]:
+    if result.exists:
+        mark = Mark.BAD if result.problems else Mark.PROVED
+        summary = counted(len(result.problems), "problem") if result.problems else "no errors"
+        yield f"{mark.glyph} {result.path} has {summary}"
+        yield f"  contexts: {', '.join(result.contexts) or 'none'}"
+    elif not result.problems:
+        yield f"{Mark.ATTENTION.glyph} {result.path} does not exist: hsmctl config setup"
+    for problem in result.problems:
         yield f"{Mark.BAD.glyph} {f'line {problem.line}: ' if problem.line else ''}{problem.key}: {problem.why}"
         if problem.fix:
             yield from advice_lines("  next: ", problem.fix)
@@ -170,17 +184,17 @@ class ClientSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccountSettings:
-    """The access to another account."""
+    """How hsmctl gets access to another AWS account."""
 
     account: str
-    """Its ID, or * for all others."""
+    """The account's ID, or * for all other accounts."""
     profile: str | None
     role: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSettings:
-    """What one cluster has instead of the context's settings; null and empty are inherited."""
+    """The settings of one cluster that override the context's; null and empty values are inherited."""
 
     cluster: str
     """Its ID or Name tag."""
@@ -211,7 +225,7 @@ class WaiverSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ContextDetails:
-    """The current context, including options and environment variables."""
+    """The result of `config show`: the current context, after options and environment variables are applied."""
 
     name: str | None
     kind: str
@@ -243,7 +257,7 @@ class ContextDetails:
     ssh_config: str | None
     deep_allow: tuple[str, ...]
     state: str | None
-    """The shared state of a team."""
+    """The S3 location of the state that a team shares; null if the state is local."""
     canary: bool
     managed_by: str | None
     waivers: tuple[WaiverSettings, ...]
@@ -261,10 +275,10 @@ class ContextDetails:
 @verb("show", "hsmctl config show", "hsmctl -c prod config show -o json")
 def show(session: Session) -> int:
     """Show every setting of the current context. For passwords it shows only where they are stored."""
-    return session.show(SHOW, _details(session.connection.settings, config_path(session.environ)))
+    return session.show(SHOW, _context_details(session.connection.settings, config_path(session.environ)))
 
 
-def _details(settings: Settings, config: Path) -> ContextDetails:
+def _context_details(settings: Settings, config: Path) -> ContextDetails:
     context = settings.context
     return ContextDetails(
         name=context.name or None,
@@ -280,25 +294,25 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         ),
         clusters=context.clusters,
         user=context.user or None,
-        password=_place(context.password),
-        passwords={user: _place(source) for user, source in context.passwords.items()},
+        password=_source_text(context.password),
+        passwords={user: _source_text(source) for user, source in context.passwords.items()},
         admin_keys=context.admin_keys,
         crypto_users=context.crypto_users,
         count_only_users=context.count_only_users,
         customer_ca=str(context.customer_ca) if context.customer_ca else None,
         hardware_roots=tuple(map(str, context.hardware_roots)),
         subnets=context.subnets,
-        tokens=tuple(map(_token, context.tokens)),
-        clients=tuple(map(_client, context.clients)),
-        cluster=tuple(_cluster(key, entry) for key, entry in context.cluster.items()),
+        tokens=tuple(map(_token_settings, context.tokens)),
+        clients=tuple(map(_client_settings, context.clients)),
+        cluster=tuple(_cluster_settings(key, entry) for key, entry in context.cluster.items()),
         ssh_config=str(context.ssh_config) if context.ssh_config else None,
         deep_allow=context.deep_allow,
         state=str(context.state) if context.state else None,
         canary=context.canary,
         managed_by=context.managed_by or None,
         waivers=tuple(
-            WaiverSettings(rule=each.rule, about=each.about, reason=each.reason, until=each.until.isoformat())
-            for each in context.waivers
+            WaiverSettings(rule=waiver.rule, about=waiver.about, reason=waiver.reason, until=waiver.until.isoformat())
+            for waiver in context.waivers
         ),
         update_clients=context.update_clients,
         protect=context.protect,
@@ -311,12 +325,12 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
     )
 
 
-def _token(entry: TokenEntry) -> TokenSettings:
-    values = {each.name: getattr(entry, each.name) for each in fields(entry)}
-    return TokenSettings(**{**values, "password": _place(entry.password)})
+def _token_settings(entry: TokenEntry) -> TokenSettings:
+    values = {entry_field.name: getattr(entry, entry_field.name) for entry_field in fields(entry)}
+    return TokenSettings(**{**values, "password": _source_text(entry.password)})
 
 
-def _client(entry: ClientEntry) -> ClientSettings:
+def _client_settings(entry: ClientEntry) -> ClientSettings:
     return ClientSettings(
         name=entry.name,
         host=entry.host or None,
@@ -332,12 +346,12 @@ def _client(entry: ClientEntry) -> ClientSettings:
     )
 
 
-def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
+def _cluster_settings(key: str, entry: ClusterEntry) -> ClusterSettings:
     return ClusterSettings(
         cluster=key,
         user=entry.user or None,
-        password=_place(entry.password),
-        passwords={user: _place(source) for user, source in entry.passwords.items()},
+        password=_source_text(entry.password),
+        passwords={user: _source_text(source) for user, source in entry.passwords.items()},
         admin_keys=entry.admin_keys,
         crypto_users=entry.crypto_users,
         count_only_users=entry.count_only_users,
@@ -350,50 +364,58 @@ def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
     )
 
 
-def _place(source: Source | None) -> str | None:
-    """Return the source of a secret as text; of a command only the program, because its arguments may be secret."""
+def _source_text(source: Source | None) -> str | None:
+    """Return the source of a secret as text. A command's arguments are left out, because they may be secret."""
     if source is None:
         return None
-    where = source.where[:1] if source.kind is SourceKind.COMMAND else source.where
-    return " ".join([source.kind, *where])
+    location = source.where[:1] if source.kind is SourceKind.COMMAND else source.where
+    return " ".join([source.kind, *location])
 
 
 def _show_lines(context: ContextDetails, _: Page) -> list[str]:
-    """List every setting under its name in the file; of tokens, clients and waivers only those that are set."""
-    return details([pair for name, value in _members(context) for pair in _settings(name, value)])
+    """List every setting under its name in the file.
+
+    For tokens, clients and waivers, only the settings that have a value are listed.
+    """
+    return details([pair for name, value in _field_values(context) for pair in _setting_rows(name, value)])
 
 
-def _settings(name: str, value: object) -> Iterator[tuple[str, str]]:
+def _setting_rows(name: str, value: object) -> Iterator[tuple[str, str]]:
+    """Yield the dotted key and the text of a setting, or of each setting that is nested in it."""
     if isinstance(value, Ui):
-        yield from ((f"{name}.{key}", _value(each) or _NOT_SET) for key, each in _members(value))
+        yield from ((f"{name}.{key}", _value_text(setting) or _NOT_SET) for key, setting in _field_values(value))
     elif isinstance(value, tuple) and value and isinstance(value[0], ClusterSettings):
         for table in value:
-            for key, setting in _members(table):
+            for key, setting in _field_values(table):
                 if key != "cluster" and setting not in (None, {}):
-                    yield f"{name}.{table.cluster}.{key}", _value(setting) or "none"
+                    yield f"{name}.{table.cluster}.{key}", _value_text(setting) or "none"
     elif isinstance(value, tuple) and value and not isinstance(value[0], str):
-        for place, entry in enumerate(value):
-            yield from ((f"{name}[{place}].{key}", _value(each)) for key, each in _members(entry) if each is not False)
+        for index, entry in enumerate(value):
+            yield from (
+                (f"{name}[{index}].{key}", _value_text(setting))
+                for key, setting in _field_values(entry)
+                if setting is not False
+            )
     else:
-        yield name, _value(value) or _NOT_SET
+        yield name, _value_text(value) or _NOT_SET
 
 
-def _members(
+def _field_values(
     settings: ContextDetails | TokenSettings | ClientSettings | ClusterSettings | AccountSettings | WaiverSettings | Ui,
 ) -> list[tuple[str, object]]:
     return [(field.name, getattr(settings, field.name)) for field in fields(settings)]
 
 
-def _value(value: object) -> str:
+def _value_text(value: object) -> str:
     match value:
         case None:
             return ""
         case bool():
             return str(value).lower()
         case Mapping():
-            return " ".join(f"{name}={each}" for name, each in value.items())
+            return " ".join(f"{name}={item}" for name, item in value.items())
         case tuple():
-            return " ".join(map(_value, value))
+            return " ".join(map(_value_text, value))
     return str(value)
 
 
@@ -461,6 +483,7 @@ EXAMPLE = """\
 # clients = ["app1"]
 #            # or for all clusters at once: passwords.admin = { secretsmanager = "hsm/{cluster}/admin" }
 """
+"""The content of the file that `config init` creates."""
 
 
 @verb("path", "hsmctl config path", rare=True)
@@ -477,21 +500,23 @@ def init(session: Session) -> int:
     """
     from hsmctl.base.settings.editor import editing
 
-    where = config_path(session.environ)
-    exists = Conflict(f"{where} exists", "an existing configuration is never overwritten", "hsmctl config check")
-    if where.exists() or where.is_symlink():
-        raise exists
+    config_file = config_path(session.environ)
+    exists_error = Conflict(
+        f"{config_file} exists", "an existing configuration is never overwritten", "hsmctl config check"
+    )
+    if config_file.exists() or config_file.is_symlink():
+        raise exists_error
     flags = session.flags
     if flags.profile or flags.region:
-        context = _first_context(flags, where)
+        context = _first_context(flags, config_file)
         mistakes = [problem for problem in problems(context, session.environ) if not problem.is_note]
         for mistake in mistakes:
             if flags.region and mistake.key == "region":  # a missing profile can still be created
                 raise UsageError("--region", mistake.why, "write the region like eu-central-1")
         examples = EXAMPLE[EXAMPLE.index("# account_id") :].replace("[context.prod", f"[context.{context.name}")
-        with editing(where, session.environ) as file:
+        with editing(config_file, session.environ) as file:
             if file.text:
-                raise exists
+                raise exists_error
             file.add_first_context(context.name, flags)
             file.add_comments(examples)
         session.out.say(f"created the read-only context {context.name}, which is the default")
@@ -499,21 +524,21 @@ def init(session: Session) -> int:
             session.out.say(f"warning: {mistake.key}: {mistake.why}")
         session.out.say("next: " + Command("config check" if mistakes else "status", cluster=None))
     else:
-        with explained(where, "written"):
-            write_private(where, EXAMPLE.encode())
+        with explained(config_file, "written"):
+            write_private(config_file, EXAMPLE.encode())
         session.out.say("created; uncomment the lines that you need, then run hsmctl config check")
-    return session.show_local(INIT, str(where))
+    return session.show_local(INIT, str(config_file))
 
 
-def _first_context(flags: Flags, where: Path) -> Context:
-    """Make a read-only context for the typed profile and region; raise UsageError if the file could not hold it."""
+def _first_context(flags: Flags, config_file: Path) -> Context:
+    """Return a read-only context for --profile and --region; raise UsageError if it is invalid."""
     from hsmctl.base.settings.editor import context_name_for
 
     settings = {"profile": flags.profile, "region": flags.region, "read_only": True}
     return context_from(
         flags.context or context_name_for(flags.profile),
         {key: value for key, value in settings.items() if value},
-        where,
+        config_file,
     )
 
 
@@ -525,9 +550,9 @@ def use_context(session: Session, name: str) -> int:
 
     with editing(config_path(session.environ), session.environ) as file:
         file.set_default(name)
-    chosen = session.environ.get("HSMCTL_CONTEXT", name)
-    if chosen != name:
-        session.out.say(f"warning: this shell still uses {chosen}, because HSMCTL_CONTEXT is set")
+    shell_context = session.environ.get("HSMCTL_CONTEXT", name)
+    if shell_context != name:
+        session.out.say(f"warning: this shell still uses {shell_context}, because HSMCTL_CONTEXT is set")
     return session.show_local(USE_CONTEXT, name)
 
 
@@ -547,7 +572,9 @@ noun = Noun(
 
 
 def _path_view(schema: str) -> View[str]:
-    return View(schema=schema, document=str, lines=lambda where, _: [where], names=lambda where: [where])
+    return View(
+        schema=schema, document=str, lines=lambda file_path, _: [file_path], names=lambda file_path: [file_path]
+    )
 
 
 PATH = _path_view("config.path@1")

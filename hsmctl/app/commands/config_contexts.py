@@ -1,4 +1,8 @@
-"""`config get-contexts`: list the contexts."""
+"""The command `config get-contexts`, which lists the contexts and marks the current one.
+
+A context is a named group of settings in the configuration file, as in kubectl. The lab, hsmctl's emulation of
+CloudHSM, has its context in a file of its own, and is listed if that file exists.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from hsmctl.cli.view import list_view
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ContextRow:
-    """One context."""
+    """One row of `config get-contexts`."""
 
     name: str
     current: bool
@@ -25,6 +29,7 @@ class ContextRow:
     account_id: str | None
     read_only: bool
     protect: bool
+    """Whether changes need --break-glass."""
 
 
 @verb("get-contexts", "hsmctl config get-contexts", "hsmctl config get-contexts -o name")
@@ -54,7 +59,8 @@ def _row(name: str, context: Context, current_name: str) -> ContextRow:
     )
 
 
-def _changes(row: ContextRow) -> str:
+def _changes_cell(row: ContextRow) -> str:
+    """Return whether the context allows changes, as the word for the column CHANGES."""
     if row.read_only:
         return "refused"
     if row.protect:
@@ -71,7 +77,7 @@ CONTEXTS = list_view(
         Column(title="PROFILE", cell=lambda row: row.profile or ""),
         Column(title="REGION", cell=lambda row: row.region or ""),
         Column(title="ACCOUNT", cell=lambda row: row.account_id or ""),
-        Column(title="CHANGES", cell=_changes),
+        Column(title="CHANGES", cell=_changes_cell),
     ],
     name=lambda row: row.name,
     nothing="There is no context yet: " + Command("config setup", cluster=None),

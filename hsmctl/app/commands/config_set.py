@@ -1,4 +1,9 @@
-"""`config set` and `config unset`: change settings without opening the file."""
+"""The commands `config set` and `config unset`, which edit settings in the configuration file.
+
+A key is a dotted path such as `clients.app1.host`, relative to a context, which is a named group of settings. A
+cluster's own settings are in a section `cluster.NAME` or `cluster.ID`. `ConfigFile` does the editing; this module
+parses the arguments, chooses the context and the section, and validates user names and the settings of the UI.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +38,7 @@ class ConfigChanged:
 
     path: str
     context: str | None
-    """Null if only settings of the terminal UI were named."""
+    """The context that was changed; null if only settings of the terminal UI were named."""
     set: tuple[str, ...]
     unset: tuple[str, ...]
 
@@ -61,10 +66,10 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
     A password is given by its place: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER,
     'command:PROGRAM ARGS', fd:N or prompt.
     """
-    typed = _parse_pairs(words)
-    sections = _SectionNames(session, typed)
-    with _editing(session, typed, may_create=True, create=create) as (file, context):
-        settings = {sections.key_in_force(_own_key(key, context)): value for key, value in typed.items()}
+    typed_settings = _parse_pairs(words)
+    sections = _SectionNames(session, typed_settings)
+    with _editing(session, typed_settings, may_create=True, create=create) as (file, context):
+        settings = {sections.key_in_force(_strip_context(key, context)): value for key, value in typed_settings.items()}
         file.set(context, settings, add=add, like=like)
         file.warnings += sections.warnings
         _check_user_names(settings)
@@ -82,7 +87,7 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
     sections = _SectionNames(session, keys)
     with _editing(session, keys) as (file, context):
         for typed_key in keys:
-            key = _own_key(typed_key, context)
+            key = _strip_context(typed_key, context)
             file.unset(context, key if file.has(context, key) else sections.key_in_force(key))
     changed = ConfigChanged(path=str(file.path), context=context or None, set=(), unset=tuple(file.removed))
     return session.show_local(UNSET, changed, warnings=tuple(file.warnings))
@@ -92,7 +97,16 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
 def _editing(
     session: Session, keys: Collection[str], *, may_create: bool = False, create: bool = False
 ) -> Iterator[tuple[ConfigFile, str]]:
-    """Choose the file and the context to edit without loading it, so that a wrong setting can be corrected."""
+    """Open the configuration file for editing, and yield it with the name of the context to edit.
+
+    The context is not loaded, so that a wrong setting can be corrected. If the edit drops the source of a password, a
+    warning says what it was.
+
+    Args:
+        keys: The keys to edit. If all belong to the terminal UI, no context is needed and the name is empty.
+        may_create: Whether to create a first context if the file has none.
+        create: Whether to create the chosen context if it is new.
+    """
     from hsmctl.base.settings.editor import context_name_for, editing
 
     needs_context = any(parse_key(key).parts[0] != UI for key in keys)
@@ -123,10 +137,17 @@ def _editing(
 
 
 class _SectionNames:
-    """Leads from a cluster's name to its section by id, which hides one by name. Only AWS knows the name of an id."""
+    """Redirects a key `cluster.NAME.…` to the section `cluster.ID` of the same cluster, if there is one.
+
+    A section by id takes precedence, so a setting under the name would be ignored. Only AWS knows which id has the
+    name.
+    """
 
     def __init__(self, session: Session, keys: Iterable[str]) -> None:
-        """Read the clusters before the file is locked, if a key has a name and the context a section by id."""
+        """Ask AWS for the clusters, if a key names a cluster and the context has a section by id.
+
+        This happens here, before the file is locked.
+        """
         self.warnings: list[str] = []
         self._section_ids: list[str] = []
         self._clusters: Sequence[Cluster] = ()
@@ -135,7 +156,7 @@ class _SectionNames:
         except HsmctlError:  # the command may be about to create or to correct it
             return
         self._section_ids = [section for section in context.cluster if section.startswith(ID_PREFIX)]
-        names = {_cluster_name(_own_key(key, context.name)) for key in keys} - {""}
+        names = {_cluster_name(_strip_context(key, context.name)) for key in keys} - {""}
         if not (names and self._section_ids):
             return
         try:
@@ -177,7 +198,7 @@ def _cluster_name(key: str) -> str:
 
 
 def _parse_pairs(words: Sequence[str]) -> dict[str, str]:
-    """Parse KEY VALUE or KEY=VALUE. An error does not repeat an odd word, which may be part of a password."""
+    """Parse KEY VALUE or KEY=VALUE. An error never repeats a leftover word, which may be part of a password."""
     pairs = {}
     rest = list(words)
     while rest:
@@ -189,12 +210,13 @@ def _parse_pairs(words: Sequence[str]) -> dict[str, str]:
     return pairs
 
 
-def _own_key(key: str, context: str) -> str:
+def _strip_context(key: str, context: str) -> str:
     """Strip the context from a key, so that it may be typed as `config check` prints it."""
     return key.removeprefix(f"context.{context}.")
 
 
 def _check_user_names(settings: Mapping[str, str]) -> None:
+    """Raise UsageError if a setting that names HSM users contains an invalid name."""
     from hsmctl.base.settings.typed import typed_value
     from hsmctl.host.rules.user import check_name
 
@@ -215,6 +237,7 @@ def _check_user_names(settings: Mapping[str, str]) -> None:
 
 
 def _check_ui(settings: Mapping[str, str]) -> None:
+    """Raise an error if the terminal UI would refuse the new theme or key bindings."""
     keys = {key.removeprefix("ui.keys."): value for key, value in settings.items() if key.startswith("ui.keys.")}
     ui = Ui(theme=settings.get("ui.theme", ""), keys=keys)
     if ui != Ui():
@@ -223,13 +246,13 @@ def _check_ui(settings: Mapping[str, str]) -> None:
 
 
 def _lines(changed: ConfigChanged, _: Page) -> Iterator[str]:
-    where = f"the context {changed.context}" if changed.context else changed.path
+    target = f"the context {changed.context}" if changed.context else changed.path
     if changed.set:
-        yield f"{Mark.PROVED.glyph} Set {', '.join(changed.set)} in {where}"
+        yield f"{Mark.PROVED.glyph} Set {', '.join(changed.set)} in {target}"
     if changed.unset:
-        yield f"{Mark.PROVED.glyph} Removed {', '.join(changed.unset)} from {where}"
+        yield f"{Mark.PROVED.glyph} Removed {', '.join(changed.unset)} from {target}"
     if not (changed.set or changed.unset):
-        yield f"{Mark.PROVED.glyph} Nothing to remove from {where}"
+        yield f"{Mark.PROVED.glyph} Nothing to remove from {target}"
 
 
 def _view(schema: str) -> View[ConfigChanged]:

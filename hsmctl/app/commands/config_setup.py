@@ -1,4 +1,8 @@
-"""`config setup`: from an AWS profile to a check of all keys, at a terminal or with options."""
+"""The command `config setup`, which leads from an AWS profile to a saved context and a check of all keys.
+
+The work is done by `Setup` in `app/setup`, which the terminal UI uses too. This module turns the options into answers
+that need not be asked for, asks the remaining questions at the terminal, and prints the result.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +29,14 @@ from hsmctl.connection import Connection
 
 
 class TerminalDialog:
-    """Asks on standard error, so that standard output has only the result."""
+    """The setup's `Dialog` at a terminal. It writes to standard error, so that stdout has only the result."""
 
     def __init__(self, out: Output, *, can_ask: bool) -> None:
         self._out = out
         self.can_ask = can_ask
 
     def ask(self, question: Question) -> str:
-        """Read one line; the end of the input ends the setup as Ctrl-C does."""
+        """Print the question and read one line. The end of the input ends the setup, as Ctrl-C does."""
         for line in question.introduction:
             self._out.say(line)
         try:
@@ -43,12 +47,14 @@ class TerminalDialog:
             line = ""
         if not line:
             self._out.say("")
-            again = Command("config setup", cluster=None)
-            raise Interrupted("config setup", "interrupted", "the answers so far are saved; go on with " + again)
+            setup_command = Command("config setup", cluster=None)
+            raise Interrupted(
+                "config setup", "interrupted", "the answers so far are saved; go on with " + setup_command
+            )
         return line
 
     def tell(self, mark: Mark, text: str, fix: str = "") -> None:
-        """Print it."""
+        """Print a result after its mark, such as ✓, and the next step below it."""
         self._out.say(f"{mark.glyph} " + text)
         if fix:
             for line in advice_lines("  next: ", fix):
@@ -133,7 +139,7 @@ def setup(
         ssh_config=ssh_config,
         cli=cli,
         config_folder=config_folder,
-        password_sources=_password_sources(sources),
+        password_sources=_parse_password_sources(sources),
         test_passwords=test_passwords,
         emulator=emulator,
         read_only=not allow_changes,
@@ -141,7 +147,7 @@ def setup(
     can_ask = not no_input and sys.stdin is not None and sys.stdin.isatty() and session.out.interactive
 
     def choose_context(connection: Connection) -> None:
-        """Switch to the context, which suggested commands name from now on instead of its profile."""
+        """Switch the session to the context, so that suggested commands name it instead of the profile."""
         session.connection = connection
         for option in ("profile", "region", "endpoint_url"):
             session.typed.pop(option, None)
@@ -158,19 +164,22 @@ def setup(
 verbs = (setup,)
 
 
-def _password_sources(words: Sequence[str]) -> dict[str, str]:
-    """Refuse a wrong one before anything is asked. The error does not repeat it, because it may be a password."""
+def _parse_password_sources(words: Sequence[str]) -> dict[str, str]:
+    """Parse the values of --password-source into sources by `USER` or `CLUSTER/USER`.
+
+    A wrong value is refused before any question is asked. The error does not repeat it, because it may be a password.
+    """
     sources = {}
     for word in words:
-        owner, has_place, place = word.partition("=")
-        if not (owner and has_place):
+        owner, has_source, source = word.partition("=")
+        if not (owner and has_source):
             raise UsageError("--password-source", "it takes USER=PLACE", "write it like app=secretsmanager:hsm/app")
         try:
-            typed_value(parse_key("password"), place)
+            typed_value(parse_key("password"), source)
         except UsageError as error:
             raise UsageError("--password-source", error.why, error.hint) from None
         cluster, slash, user = owner.rpartition("/")
-        sources[f"{cluster}{slash}{user.lower()}"] = place
+        sources[f"{cluster}{slash}{user.lower()}"] = source
     return sources
 
 

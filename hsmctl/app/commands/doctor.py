@@ -1,4 +1,10 @@
-"""`doctor`: check the installation of hsmctl and what it assumes about AWS, with a next step for each problem."""
+"""The command `doctor`, which checks hsmctl's installation and its assumptions about CloudHSM.
+
+The local checks are in this file: Python, SoftHSM, the configuration, the state folder, the credentials, stored
+passwords, and the lab, which is hsmctl's emulation of CloudHSM. The assumptions are tested against a cluster by
+`app/assumptions`. Each result becomes a `DoctorRow` with a next step, and `--out` writes an anonymous bug report.
+`app/root.py` finds the command under the name `noun`.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +53,8 @@ if TYPE_CHECKING:
     from hsmctl.state.io.state_check import StateProblem
 
 _REPORT = FileKind(earlier=rb'\{\s*"hsmctl_doctor":')
-_ASSUMPTION = "assumption "
+"""The kind of file that --out writes; the pattern recognizes an earlier report."""
+_ASSUMPTION_PREFIX = "assumption "
 _OUTCOMES = {
     FindingLevel.BAD: "failed",
     FindingLevel.WARN: "with a warning",
@@ -62,7 +69,9 @@ class CheckResult:
 
     level: FindingLevel
     what: str
+    """The name of the check."""
     says: str
+    """The result as a sentence."""
     next_step: str | None = None
 
 
@@ -94,29 +103,37 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     """
     if repair:
         _repair(session)
-    local = tuple(_looked_at(session))
+    local_results = tuple(_run_local_checks(session))
     MFA_CODES.raise_if_interrupted()
-    wanted = _is_real(session, local) or cluster is not None if assumptions is None else assumptions
-    chosen, tested = _test_assumptions(session, cluster) if wanted else (None, {})
-    findings = (*local, *(_row(name, result, out) for name, result in tested.items()))
+    should_test = (
+        _has_working_aws_context(session, local_results) or cluster is not None if assumptions is None else assumptions
+    )
+    test_run, assumption_results = _test_assumptions(session, cluster) if should_test else (None, {})
+    findings = (*local_results, *(_assumption_row(name, result, out) for name, result in assumption_results.items()))
     if out is not None:
-        write_output(out, _REPORT, _report(session, local, chosen, tested))
+        write_output(out, _REPORT, _build_report(session, local_results, test_run, assumption_results))
         session.out.say(f"Wrote {out}: {counted(len(findings), 'result')} without names, ids or secrets")
-    bad = any(finding.level is FindingLevel.BAD for finding in findings)
-    warnings = ("this tested the lab, which proves nothing about AWS",) if chosen and session.names_lab else ()
-    return session.show_local(VIEW, findings, code=ExitCode.NO if bad else ExitCode.OK, warnings=warnings)
+    has_failure = any(finding.level is FindingLevel.BAD for finding in findings)
+    warnings = ("this tested the lab, which proves nothing about AWS",) if test_run and session.names_lab else ()
+    return session.show_local(VIEW, findings, code=ExitCode.NO if has_failure else ExitCode.OK, warnings=warnings)
 
 
-def _is_real(session: Session, local: Iterable[CheckResult]) -> bool:
-    """Return whether an ordinary context is chosen, and its credentials work."""
-    if any(each.what == "context" and each.level is not FindingLevel.OK for each in local):
+def _has_working_aws_context(session: Session, local_results: Iterable[CheckResult]) -> bool:
+    """Return whether a context for AWS is chosen, and the local checks found that its credentials work."""
+    if any(result.what == "context" and result.level is not FindingLevel.OK for result in local_results):
         return False
     context = session.connection.context
     return bool(context.name) and context.kind is ContextKind.AWS
 
 
 def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions | None, Mapping[str, Tested]]:
-    """Return the tests of the cluster that was chosen, and the result for each assumption."""
+    """Test the assumptions on one cluster, and return the test run and the result of each.
+
+    If there is no cluster to test, return None and a single result, named "all", that says why.
+
+    Args:
+        name: The cluster's id or name; None for the first ACTIVE cluster with an HSM.
+    """
     from hsmctl.app.assumptions.result import Tested
     from hsmctl.app.assumptions.run import Assumptions
 
@@ -128,7 +145,7 @@ def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions |
     if not name:
         for warning in unmatched_sections(session.connection.context, clusters):
             session.out.say("warning: " + warning)
-    usable = [each for each in clusters if each.active_hsms and each.state is ClusterState.ACTIVE]
+    usable = [cluster for cluster in clusters if cluster.active_hsms and cluster.state is ClusterState.ACTIVE]
     if not usable:
         return None, {
             "all": Tested(
@@ -143,7 +160,7 @@ def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions |
     return assumptions, assumptions.run()
 
 
-def _row(name: str, tested: Tested, report: Path | None) -> CheckResult:
+def _assumption_row(name: str, tested: Tested, report: Path | None) -> CheckResult:
     """Return an assumption's result as a row; `report` is the file that this run writes."""
     from hsmctl.host.io.cli_answers import BUG_REPORT
 
@@ -151,23 +168,26 @@ def _row(name: str, tested: Tested, report: Path | None) -> CheckResult:
     fix = tested.fix
     if report is not None and fix == BUG_REPORT:
         fix = f"update hsmctl, or send {report} to its maintainers"
-    return CheckResult(level=tested.level, what=f"{_ASSUMPTION}{name}", says=says, next_step=fix or None)
+    return CheckResult(level=tested.level, what=f"{_ASSUMPTION_PREFIX}{name}", says=says, next_step=fix or None)
 
 
-def _report(
-    session: Session, local: Iterable[CheckResult], assumptions: Assumptions | None, tested: Mapping[str, Tested]
+def _build_report(
+    session: Session,
+    local_results: Iterable[CheckResult],
+    assumptions: Assumptions | None,
+    assumption_results: Mapping[str, Tested],
 ) -> bytes:
-    """Build the file for a bug report. Checks of this machine give only their levels: their texts have paths."""
+    """Return the content of the bug report. Local checks appear without their texts, which contain paths."""
     document: dict[str, object] = {
         "hsmctl_doctor": __version__,
         "python": ".".join(map(str, sys.version_info[:3])),
         "system": sys.platform,
         "environment": "lab" if session.names_lab else "aws",
         "cluster": None,
-        "checks": [{"what": check.what, "level": check.level} for check in local],
+        "checks": [{"what": check.what, "level": check.level} for check in local_results],
         "assumptions": [
             {"name": name, "level": result.level, "says": result.says, "seconds": round(result.seconds, 1)}
-            for name, result in tested.items()
+            for name, result in assumption_results.items()
         ],
     }
     if assumptions is not None:
@@ -179,49 +199,53 @@ def _report(
     return f"{json.dumps(document, indent=2, ensure_ascii=False)}\n".encode()
 
 
-def _looked_at(session: Session) -> Iterator[CheckResult]:
-    yield _python()
-    yield _softhsm(session.environ)
-    if _has_lab():
-        yield _lab_extra()
-    yield _run_check("configuration", lambda: _configuration(config_path(session.environ)))
-    yield from _state(session)
-    context = _run_check("context", lambda: _context(session))
+def _run_local_checks(session: Session) -> Iterator[CheckResult]:
+    yield _check_python()
+    yield _check_softhsm(session.environ)
+    if _can_run_lab():
+        yield _check_lab_extra()
+    yield _run_check("configuration", lambda: _check_configuration(config_path(session.environ)))
+    yield from _check_state_folder(session)
+    context = _run_check("context", lambda: _check_context(session))
     yield context
     if context.level is FindingLevel.OK:
-        yield from _secrets(session)
-    yield _run_check("lab", lambda: _lab(session))
+        yield from _check_passwords(session)
+    yield _run_check("lab", lambda: _check_lab(session))
 
 
-def _has_lab() -> bool:
+def _can_run_lab() -> bool:
     """Return whether the lab can run on this system."""
     return sys.platform == "linux"
 
 
-def _run_check(what: str, look: Callable[[], CheckResult]) -> CheckResult:
-    """Return the result of the check, or the error that it raised."""
+def _run_check(what: str, check: Callable[[], CheckResult]) -> CheckResult:
+    """Run a check and return its result; an error becomes a failed result named `what`."""
     try:
-        return look()
+        return check()
     except HsmctlError as error:
         return CheckResult(level=FindingLevel.BAD, what=what, says=str(error), next_step=error.hint or None)
 
 
-def _python() -> CheckResult:
+def _check_python() -> CheckResult:
     version = ".".join(map(str, sys.version_info[:3]))
     return CheckResult(level=FindingLevel.OK, what="python", says=f"{version} in {sys.prefix}")
 
 
-def _softhsm(environ: Mapping[str, str]) -> CheckResult:
+def _check_softhsm(environ: Mapping[str, str]) -> CheckResult:
     if library := find_softhsm(environ):
         return CheckResult(level=FindingLevel.OK, what="softhsm", says=str(library))
-    use = "only the lab needs it" if _has_lab() else "needed only to try the key commands on a software token"
+    purpose = "only the lab needs it" if _can_run_lab() else "needed only to try the key commands on a software token"
     why, step = explain_missing_softhsm(environ)
-    return CheckResult(level=FindingLevel.WARN, what="softhsm", says=f"{why}; {use}", next_step=step)
+    return CheckResult(level=FindingLevel.WARN, what="softhsm", says=f"{why}; {purpose}", next_step=step)
 
 
-def _lab_extra() -> CheckResult:
+def _check_lab_extra() -> CheckResult:
     """Check whether the packages of the extra `lab` are installed, as the metadata of hsmctl lists them."""
-    missing = [name for name in (re.split(r"[^\w.-]", each)[0] for each in packages("lab")) if not _is_installed(name)]
+    missing = [
+        name
+        for name in (re.split(r"[^\w.-]", requirement)[0] for requirement in packages("lab"))
+        if not _is_installed(name)
+    ]
     if missing:
         says = f"{', '.join(missing)} not installed; only the lab needs it"
         return CheckResult(level=FindingLevel.WARN, what="extra lab", says=says, next_step=install_command("lab"))
@@ -237,7 +261,7 @@ def _is_installed(name: str) -> bool:
         return False
 
 
-def _configuration(path: Path) -> CheckResult:
+def _check_configuration(path: Path) -> CheckResult:
     if not path.exists():
         step = "hsmctl config setup"
         return CheckResult(
@@ -253,13 +277,13 @@ def _configuration(path: Path) -> CheckResult:
     )
 
 
-def _state(session: Session) -> Iterator[CheckResult]:
-    """Check the state folder, and each problem of its files."""
+def _check_state_folder(session: Session) -> Iterator[CheckResult]:
+    """Yield a result for each problem in the state folder, or one passed result if there is none."""
     what = "state folder"
     folder = session.local_state.settings.state_folder
     problems = _state_problems(session)
-    for each in problems:
-        yield CheckResult(level=FindingLevel.BAD, what=what, says=each.says, next_step=each.next_step)
+    for problem in problems:
+        yield CheckResult(level=FindingLevel.BAD, what=what, says=problem.says, next_step=problem.next_step)
     if not problems:
         says = str(folder) if folder.exists() else f"{folder} will be created when needed"
         yield CheckResult(level=FindingLevel.OK, what=what, says=says)
@@ -274,7 +298,7 @@ def _state_problems(session: Session) -> tuple[StateProblem, ...]:
 
 
 def _read_state(session: Session, path: Path) -> None:
-    """Read a file of the state folder as the commands that use it do."""
+    """Read a file of the state folder as other commands would, so that a damaged file raises an error."""
     from hsmctl.state.io.hold_files import parse_hold
     from hsmctl.token.io.pin_breaker import KEY_BYTES
 
@@ -294,14 +318,14 @@ def _read_state(session: Session, path: Path) -> None:
 
 
 def _repair(session: Session) -> None:
-    """Repair what can be repaired without losing anything, and say so."""
+    """Repair the problems of the state folder that can be repaired without loss, and print each."""
     for problem in _state_problems(session):
         if problem.repair:
             problem.repair()
             session.out.say(f"repaired: {problem.says}")
 
 
-def _context(session: Session) -> CheckResult:
+def _check_context(session: Session) -> CheckResult:
     """Check the current context and the identity that AWS reports for it."""
     context = session.connection.context
     if not context.name:
@@ -316,8 +340,11 @@ def _context(session: Session) -> CheckResult:
     return CheckResult(level=FindingLevel.OK, what="context", says=f"{context.name}: {caller.arn}")
 
 
-def _secrets(session: Session) -> Iterator[CheckResult]:
-    """Check the stored passwords. Those of a cluster that is not activated are yet to be written."""
+def _check_passwords(session: Session) -> Iterator[CheckResult]:
+    """Check that the stored passwords can be read.
+
+    Clusters that are not activated are skipped, because their passwords have not been written yet.
+    """
     from hsmctl.aws.errors import IamDenial
     from hsmctl.password.stored_secrets import StoredSecrets
 
@@ -339,11 +366,11 @@ def _secrets(session: Session) -> Iterator[CheckResult]:
     if errors and not any(errors.values()):
         yield CheckResult(level=FindingLevel.OK, what="passwords", says=f"{len(errors):,} stored and readable")
     if not connection.context.conveniences.own_secrets:
-        yield from _shared_places(session, activated)
+        yield from _check_shared_passwords(session, activated)
 
 
-def _shared_places(session: Session, clusters: Sequence[Cluster]) -> Iterator[CheckResult]:
-    """Yield a warning for each place of a password that serves clusters which are not copies of each other."""
+def _check_shared_passwords(session: Session, clusters: Sequence[Cluster]) -> Iterator[CheckResult]:
+    """Yield a warning for each stored password that is read by clusters which are not copies of each other."""
     from hsmctl.password.places import PasswordPlaces
 
     for shared in session.connection.use(PasswordPlaces).shared_by_unrelated(clusters):
@@ -354,8 +381,8 @@ def _shared_places(session: Session, clusters: Sequence[Cluster]) -> Iterator[Ch
         yield CheckResult(level=FindingLevel.WARN, what="passwords", says=says, next_step=shared.fix)
 
 
-def _lab(session: Session) -> CheckResult:
-    if not _has_lab():
+def _check_lab(session: Session) -> CheckResult:
+    if not _can_run_lab():
         return CheckResult(level=FindingLevel.OK, what="lab", says="not available; it needs Linux")
     if outdated := outdated_lab_error(session.without_context.settings.lab_home):
         raise outdated
@@ -370,14 +397,17 @@ def _lab(session: Session) -> CheckResult:
 
 
 def _lines(findings: tuple[CheckResult, ...], page: Page) -> Iterator[str]:
-    assumed = [finding for finding in findings if finding.what.startswith(_ASSUMPTION)]
-    yield from _machine_lines([finding for finding in findings if finding not in assumed], page)
-    if assumed:
-        yield from _assumption_lines(assumed, page)
+    assumption_rows = [finding for finding in findings if finding.what.startswith(_ASSUMPTION_PREFIX)]
+    yield from _machine_lines([finding for finding in findings if finding not in assumption_rows], page)
+    if assumption_rows:
+        yield from _assumption_lines(assumption_rows, page)
 
 
 def _machine_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
-    """Yield the checks of this machine; by default, those that have passed and lead nowhere share one line."""
+    """Yield the lines for the local checks.
+
+    Without -o wide, the passed checks that have no next step are summed up in one line.
+    """
     if page.wide:
         lines = table(_COLUMNS, results, wide=True, width=page.width)
         yield from with_next_steps(lines, [result.next_step for result in results])
@@ -391,30 +421,34 @@ def _machine_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
         yield f"{FindingLevel.OK.mark.glyph} {checks} of this machine passed (-o wide lists them)"
 
 
-def _assumption_lines(assumed: Sequence[CheckResult], page: Page) -> Iterator[str]:
-    levels = Counter(result.level for result in assumed)
+def _assumption_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
+    """Yield a count of the assumptions' results, then the failures, warnings and untested assumptions.
+
+    Without -o wide, an untested assumption gets its own line only if it is the first with its next step.
+    """
+    levels = Counter(result.level for result in results)
     counts = ", ".join(f"{levels[level]} {word}" for level, word in _OUTCOMES.items() if levels[level])
     yield from ("", f"Assumptions about CloudHSM: {counts}")
     if page.wide:
-        yield from _result_lines(assumed, page)
+        yield from _result_lines(results, page)
         yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
         return
-    untested = [result for result in assumed if result.level is FindingLevel.UNKNOWN]
+    untested = [result for result in results if result.level is FindingLevel.UNKNOWN]
     first_by_step = {result.next_step: result for result in reversed(untested) if result.next_step}
-    shown = [result for result in assumed if result.level is FindingLevel.BAD]
-    shown += [result for result in assumed if result.level is FindingLevel.WARN]
-    shown += [result for result in untested if result in first_by_step.values()]
-    yield from _result_lines(shown, page)
-    if names := [result.what.removeprefix(_ASSUMPTION) for result in untested if result not in shown]:
+    detailed = [result for result in results if result.level is FindingLevel.BAD]
+    detailed += [result for result in results if result.level is FindingLevel.WARN]
+    detailed += [result for result in untested if result in first_by_step.values()]
+    yield from _result_lines(detailed, page)
+    if names := [result.what.removeprefix(_ASSUMPTION_PREFIX) for result in untested if result not in detailed]:
         words = f"Not tested: {', '.join(names)} (-o wide says why)".split()
         yield from wrapped(FindingLevel.UNKNOWN.mark.glyph, words, page.width, 2)
-    if names := [result.what.removeprefix(_ASSUMPTION) for result in assumed if result.level is FindingLevel.OK]:
+    if names := [result.what.removeprefix(_ASSUMPTION_PREFIX) for result in results if result.level is FindingLevel.OK]:
         yield from wrapped(FindingLevel.OK.mark.glyph, f"Passed: {', '.join(names)}".split(), page.width, 2)
 
 
 def _result_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
-    """Yield each result. Neighbors with the same next step share it."""
-    names = [result.what.removeprefix(_ASSUMPTION) for result in results]
+    """Yield the lines of each result. Consecutive results with the same next step print it once."""
+    names = [result.what.removeprefix(_ASSUMPTION_PREFIX) for result in results]
     indent = max(map(len, names), default=0) + 4
     for name, result, following in zip_longest(names, results, results[1:]):
         yield from wrapped(f"{result.level.mark.glyph} {name}", result.says.split(), page.width, indent)

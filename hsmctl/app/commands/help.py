@@ -1,4 +1,9 @@
-"""`help`: the pages of the manual, the help texts of commands, and the JSON schemas of answers."""
+"""The command `help`, which shows pages of the manual, help texts of commands, and JSON schemas.
+
+A topic is a page of the manual, or a section that has a name of its own. Words that name neither a topic nor a command
+are searched for in the manual. `app/root.py` finds the command under the name `noun`, and each `View` here says how one
+kind of answer is printed as text or JSON.
+"""
 
 from __future__ import annotations
 
@@ -41,11 +46,11 @@ class Topic:
     says: str
     """What the page is for, in one sentence."""
     page: str
-    """The page that it is, or is a section of."""
+    """The name of the page; for a section, of the page that contains it."""
 
 
-def _completions(context: click.Context, _: click.Parameter, typed: str) -> list[str]:
-    """Topics as the first word, and schemas after `schema`."""
+def _completions(context: click.Context, _: click.Parameter, prefix: str) -> list[str]:
+    """Return the shell's completions: topics for the first word, and schema names after `schema`."""
     match context.params.get("topic") or ():
         case ():
             names = [*topic_names(), "schema"]
@@ -53,7 +58,7 @@ def _completions(context: click.Context, _: click.Parameter, typed: str) -> list
             names = list(schema_names(SCHEMAS))
         case _:
             names = []
-    return [name for name in names if name.startswith(typed)]
+    return [name for name in names if name.startswith(prefix)]
 
 
 @verb("help", "hsmctl help", "hsmctl help sync check", "hsmctl help mfa", "hsmctl help schema cluster.list", limit="")
@@ -66,7 +71,7 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
     """
     match topic:
         case ():
-            return session.show_local(TOPICS, tuple(map(_topic, topic_names())))
+            return session.show_local(TOPICS, tuple(map(_read_topic, topic_names())))
         case ("schema",):
             return session.show_local(SCHEMA_NAMES, schema_names(SCHEMAS))
         case ("schema", name):
@@ -83,62 +88,60 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
 
 
 def topic_names() -> list[str]:
-    """The pages and the named sections, sorted."""
+    """Return the names of the pages and of the named sections, sorted."""
     return sorted([*page_names(), *SECTIONS])
 
 
 def schema_names(folder: Path) -> tuple[str, ...]:
-    """The names of the schemas, such as `cluster.list@1`."""
+    """Return the names of the schemas in a folder, such as `cluster.list@1`."""
     return tuple(sorted(path.stem for path in folder.glob("*.json")))
 
 
 def schema(folder: Path, name: str) -> str:
-    """The JSON schema of this name; `hsmctl/` before it and the version after it may be missing.
+    """Return the text of a JSON schema. The prefix `hsmctl/` is optional; without a version, the newest is taken.
 
-    Raises:
-        UsageError: there is no such schema.
+    Raises UsageError if there is no such schema.
     """
-    known = schema_names(folder)
-    wanted = name.removeprefix("hsmctl/")
-    found = [each for each in known if wanted in (each, each.partition("@")[0])]
-    if not found:
-        raise UsageError(f"no schema {name}", "", nearest(wanted, known) or "hsmctl help schema")
-    newest = max(found, key=lambda each: int(each.partition("@")[2]))
+    all_names = schema_names(folder)
+    bare_name = name.removeprefix("hsmctl/")
+    versions = [schema_name for schema_name in all_names if bare_name in (schema_name, schema_name.partition("@")[0])]
+    if not versions:
+        raise UsageError(f"no schema {name}", "", nearest(bare_name, all_names) or "hsmctl help schema")
+    newest = max(versions, key=lambda schema_name: int(schema_name.partition("@")[2]))
     return (folder / f"{newest}.json").read_text()
 
 
-def _topic(name: str) -> Topic:
-    """A text begins with `# Title` and a paragraph that says what it is for."""
+def _read_topic(name: str) -> Topic:
+    """Read the title and the summary of a topic, whose text begins with `# Title` and a summary paragraph."""
     title, paragraph, _ = manual_text(name).split("\n\n", 2)
     page = SECTIONS[name].page if name in SECTIONS else name
     return Topic(topic=name, title=title.removeprefix("# "), says=" ".join(paragraph.split()), page=page)
 
 
 def _help_of_command(words: Sequence[str]) -> str:
-    """The help text of a command.
+    """Return the help text of the command that these words name.
 
-    Raises:
-        UsageError: there is neither a page nor a command of this name.
+    Raises UsageError if there is neither a page nor a command of this name.
     """
     context = click.get_current_context().find_root()
     for word in words:
         group = context.command
-        found = group.get_command(context, word) if isinstance(group, click.Group) else None
-        if found is None:
-            known = group.list_commands(context) if isinstance(group, click.Group) else []
-            known += [] if context.parent else topic_names()
-            raise UsageError(f"no help on {' '.join(words)}", "", nearest(word, known) or "hsmctl help")
-        context = click.Context(found, context, found.name)
+        command = group.get_command(context, word) if isinstance(group, click.Group) else None
+        if command is None:
+            candidates = group.list_commands(context) if isinstance(group, click.Group) else []
+            candidates += [] if context.parent else topic_names()
+            raise UsageError(f"no help on {' '.join(words)}", "", nearest(word, candidates) or "hsmctl help")
+        context = click.Context(command, context, command.name)
     return context.get_help()
 
 
-def _lines(found: tuple[Topic, ...], page: Page) -> Iterator[str]:
-    says = {each.topic: re.sub(r"[`*]", "", each.says) for each in found}
-    indent = max(map(len, says)) + 4
+def _topic_lines(topics: tuple[Topic, ...], page: Page) -> Iterator[str]:
+    summaries = {topic.topic: re.sub(r"[`*]", "", topic.says) for topic in topics}
+    indent = max(map(len, summaries)) + 4
     for chapter, names in _CHAPTERS.items():
         yield f"{chapter}:"
         for name in names:
-            yield from wrapped(f"  {name}", says[name].split(), page.width or sys.maxsize, indent)
+            yield from wrapped(f"  {name}", summaries[name].split(), page.width or sys.maxsize, indent)
         yield ""
     yield from wrapped("Sections:", ", ".join(SECTIONS).split(), page.width or sys.maxsize, indent)
     yield ""
@@ -164,14 +167,14 @@ MATCHES: View[tuple[ManualMatch, ...]] = View(
 TOPICS: View[tuple[Topic, ...]] = View(
     schema="help.topics@1",
     document=tuple[Topic, ...],
-    lines=_lines,
-    names=lambda found: [each.topic for each in found],
-    items=lambda found: found,
+    lines=_topic_lines,
+    names=lambda topics: [topic.topic for topic in topics],
+    items=lambda topics: topics,
 )
 SCHEMA_NAMES: View[tuple[str, ...]] = View(
     schema="help.schemas@1",
     document=tuple[str, ...],
-    lines=lambda found, _: found,
-    names=lambda found: found,
-    items=lambda found: found,
+    lines=lambda names, _: names,
+    names=lambda names: names,
+    items=lambda names: names,
 )

@@ -1,4 +1,9 @@
-"""`journal`: check that no record was changed or deleted."""
+"""The commands `journal verify` and `journal accept`.
+
+The journal is hsmctl's append-only record of changes. Its records are chained by hashes, so that a changed or deleted
+record can be detected. It is stored on this machine, or in the S3 bucket that a team shares. `Team` in `app/team.py`
+does the work, and this module prints the result.
+"""
 
 from __future__ import annotations
 
@@ -52,9 +57,9 @@ def _lines(verdict: JournalVerdict, page: Page) -> Iterator[str]:
         yield from (f"  {problem}" for problem in verdict.problems)
         yield from advice_lines("next: ", _next_step(verdict))
     else:
-        found = "no new damage found" if verdict.accepted else "all hashes match"
-        yield f"{Mark.REPORTED.glyph} {verdict.journal}: {counted(verdict.records, 'record')}, {found}"
-    yield from (f"  accepted {each}" for each in verdict.accepted)
+        conclusion = "no new damage found" if verdict.accepted else "all hashes match"
+        yield f"{Mark.REPORTED.glyph} {verdict.journal}: {counted(verdict.records, 'record')}, {conclusion}"
+    yield from (f"  accepted {damage}" for damage in verdict.accepted)
     yield from machine_lines(verdict.machines, page)
 
 

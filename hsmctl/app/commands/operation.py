@@ -1,4 +1,9 @@
-"""`operation`: list, show, resume and abandon changes that were started."""
+"""The commands `operation list`, `show`, `resume` and `abandon`.
+
+An operation is a change that was started: a plan whose steps are recorded in the journal as they run. It stays open if
+it is interrupted or fails, and any process can then resume or abandon it. A playbook has the functions that run the
+steps. The dataclasses here are the documents that the commands print as text or JSON.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ from hsmctl.key.planned_tokens import PlannedTokens
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationRow:
-    """One operation of a list."""
+    """The summary of one operation, as `operation list` shows it."""
 
     operation_id: str
     title: str
@@ -55,6 +60,7 @@ class StepShown:
     state: str
     """planned, uncertain (it may have happened), failed (it did not happen) or done."""
     found: Mapping[str, str]
+    """The results of the step by name, such as the id of a new HSM."""
     error: str | None
 
 
@@ -71,8 +77,9 @@ class OperationShown:
     """Why it was abandoned."""
     steps: tuple[StepShown, ...]
     found: Mapping[str, str]
+    """The results of all steps by name."""
     left_behind: tuple[LeftBehind, ...] | None = None
-    """What abandoning it leaves, or left at the time; null for other operations."""
+    """The resources that remain if the operation is abandoned; null for other operations."""
 
 
 @verb("list", "hsmctl operation list", "hsmctl operation list --all -o json")
@@ -81,10 +88,14 @@ class OperationShown:
 def list_operations(session: Session, only_cluster: str | None, *, whole: bool) -> int:
     """List open operations, newest first."""
     operations = session.connection.operations
-    listed = [operation for operation in _ours(session, whole=whole) if whole or operation.state is OperationState.OPEN]
+    selected = [
+        operation
+        for operation in _account_operations(session, whole=whole)
+        if whole or operation.state is OperationState.OPEN
+    ]
     rows = tuple(
         _row(operation, operations.holder(operation), operations.running_elsewhere(operation))
-        for operation in reversed(listed)
+        for operation in reversed(selected)
         if only_cluster in (None, operation.target, operation.plan.cluster_id)
     )
     return session.show(LIST, rows, warnings=operations.lost())
@@ -95,11 +106,13 @@ def list_operations(session: Session, only_cluster: str | None, *, whole: bool) 
 def show_operation(session: Session, operation: str) -> int:
     """Show the steps of an operation; the first or last characters of its id are enough."""
     operations = session.connection.operations
-    found = operations.find(operation)
-    shown = _operation_document(found, operations.holder(found), operations.running_elsewhere(found))
-    if found.state is OperationState.ABANDONED:
-        shown = replace(shown, left_behind=leaves_behind(session.connection, found, ask_aws=False))
-    return session.show(SHOW, shown, region=found.plan.region)
+    stored_operation = operations.find(operation)
+    document = _operation_document(
+        stored_operation, operations.holder(stored_operation), operations.running_elsewhere(stored_operation)
+    )
+    if stored_operation.state is OperationState.ABANDONED:
+        document = replace(document, left_behind=leaves_behind(session.connection, stored_operation, ask_aws=False))
+    return session.show(SHOW, document, region=stored_operation.plan.region)
 
 
 @verb("resume", "hsmctl operation resume 01KAT3", "hsmctl operation resume 01KAT3 --confirm r5t6y2")
@@ -109,21 +122,31 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     """Resume an interrupted operation; completed steps are not repeated, uncertain steps are checked first."""
     begin(session, options)
     connection = session.connection
-    found = connection.operations.open_one(operation)
-    connection.use(PlannedTokens).use_planned_host(found.plan)
-    playbook = playbook_of(connection, found.plan.noun)
-    session.out.risk = playbook.risk(found)
-    found = playbook.resumable(found)
+    open_operation = connection.operations.open_one(operation)
+    connection.use(PlannedTokens).use_planned_host(open_operation.plan)
+    playbook = playbook_of(connection, open_operation.plan.noun)
+    session.out.risk = playbook.risk(open_operation)
+    open_operation = playbook.resumable(open_operation)
     if options.dry_run:
-        return session.show(PLAN, plan_document(found.plan), region=found.plan.region)
-    for line in _step_lines(session.out.runnable(_operation_document(found, None))):
+        return session.show(PLAN, plan_document(open_operation.plan), region=open_operation.plan.region)
+    for line in _step_lines(session.out.runnable(_operation_document(open_operation, None))):
         session.out.say(line)
-    if found.destructive:
-        why = confirmation_reason(record.step for record in found.left)
-        confirm(found.plan.title, found.confirmation, options.confirm, why, found.plan.confirming_ids)
-    finished = run_with_progress(session, connection.operations.resume(found.operation_id, playbook, confirmed=True))
-    warnings = settle_settings(session, found.plan, save=False)
-    return session.show(CHANGE, completed(session, finished, found.plan), region=found.plan.region, warnings=warnings)
+    if open_operation.destructive:
+        why = confirmation_reason(record.step for record in open_operation.left)
+        confirm(
+            open_operation.plan.title,
+            open_operation.confirmation,
+            options.confirm,
+            why,
+            open_operation.plan.confirming_ids,
+        )
+    finished = run_with_progress(
+        session, connection.operations.resume(open_operation.operation_id, playbook, confirmed=True)
+    )
+    warnings = settle_settings(session, open_operation.plan, save=False)
+    return session.show(
+        CHANGE, completed(session, finished, open_operation.plan), region=open_operation.plan.region, warnings=warnings
+    )
 
 
 @verb("abandon", 'hsmctl operation abandon 01KAT3 --reason "done by hand"', limit=LONG)
@@ -139,12 +162,14 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
     begin(session, ChangeOptions(break_glass=break_glass, dry_run=dry_run))
     connection = session.connection
     operations = session.connection.operations
-    name = operations.find(operation).operation_id
-    found = operations.open_one(name) if dry_run else operations.abandon(name, reason)
-    shown = _operation_document(found, operations.holder(found), operations.running_elsewhere(found))
-    session.out.risk = risk_after(found)
-    left = leaves_behind(connection, found, ask_aws=True)
-    return session.show(SHOW, replace(shown, left_behind=left), region=found.plan.region)
+    operation_id = operations.find(operation).operation_id
+    stored_operation = operations.open_one(operation_id) if dry_run else operations.abandon(operation_id, reason)
+    document = _operation_document(
+        stored_operation, operations.holder(stored_operation), operations.running_elsewhere(stored_operation)
+    )
+    session.out.risk = risk_after(stored_operation)
+    leftovers = leaves_behind(connection, stored_operation, ask_aws=True)
+    return session.show(SHOW, replace(document, left_behind=leftovers), region=stored_operation.plan.region)
 
 
 noun = Noun(
@@ -152,8 +177,12 @@ noun = Noun(
 )
 
 
-def _ours(session: Session, *, whole: bool) -> list[Operation]:
-    """Return the operations of the context's account, and those without one; all closed ones only with `whole`."""
+def _account_operations(session: Session, *, whole: bool) -> list[Operation]:
+    """Return the operations of the context's AWS account, and those that belong to no account.
+
+    Args:
+        whole: Whether to read the whole journal, with all closed operations, instead of its summary.
+    """
     account = session.connection.context.account_id
     operations = session.connection.operations
     candidates = operations.all() if whole else operations.current()
@@ -161,6 +190,12 @@ def _ours(session: Session, *, whole: bool) -> list[Operation]:
 
 
 def _row(operation: Operation, pid: int | None, elsewhere: str) -> OperationRow:
+    """Return the summary of an operation.
+
+    Args:
+        pid: The process on this machine that is running the operation, if any.
+        elsewhere: The user and the other machine that are running it; empty if there is none.
+    """
     return OperationRow(
         operation_id=operation.operation_id,
         title=operation.plan.title,
@@ -184,17 +219,17 @@ def _operation_document(operation: Operation, pid: int | None, elsewhere: str = 
         caller=operation.caller or None,
         os_user=operation.os_user or None,
         reason=operation.reason or None,
-        steps=tuple(map(_step, operation.steps)),
+        steps=tuple(map(_step_with_result, operation.steps)),
         found=operation.found,
     )
 
 
-def _step(record: StepRecord) -> StepShown:
+def _step_with_result(record: StepRecord) -> StepShown:
     row = step_document(record.number, record.step)
     return StepShown(step=row, state=record.state, found=record.found, error=record.error or None)
 
 
-def _state(row: OperationRow) -> str:
+def _state_text(row: OperationRow) -> str:
     if row.running_elsewhere:
         return f"running as {row.running_elsewhere}"
     if row.pid:
@@ -212,7 +247,7 @@ def _list_lines(rows: tuple[OperationRow, ...], page: Page) -> list[str]:
     columns: tuple[Column[OperationRow], ...] = (
         Column(title="", cell=lambda row: _mark(row).glyph),
         Column(title="OPERATION", cell=lambda row: row.operation_id),
-        Column(title="STATE", cell=_state),
+        Column(title="STATE", cell=_state_text),
         Column(title="STEPS", cell=lambda row: f"{row.steps_done}/{row.steps_total}", right=True),
         Column(title="SINCE", cell=lambda row: age(page.now, row.started_at), right=True),
         Column(title="CHANGE", cell=lambda row: row.title if page.wide else clipped(row.title)),
@@ -221,40 +256,40 @@ def _list_lines(rows: tuple[OperationRow, ...], page: Page) -> list[str]:
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def _show_lines(shown: OperationShown, page: Page) -> Iterator[str]:
-    row = shown.operation
+def _show_lines(document: OperationShown, page: Page) -> Iterator[str]:
+    row = document.operation
     began = f"{instant(row.started_at)} ({age(page.now, row.started_at)})" if row.started_at else ""
     yield from details(
         [
             ("operation", row.operation_id),
             ("change", clipped(row.title)),
             ("target", row.target),
-            ("state", _state(row)),
+            ("state", _state_text(row)),
             ("started", began),
-            ("by", " ".join(part for part in (shown.caller, shown.os_user) if part)),
-            ("reason", shown.reason or ""),
+            ("by", " ".join(part for part in (document.caller, document.os_user) if part)),
+            ("reason", document.reason or ""),
         ]
     )
     yield ""
-    yield from _step_lines(shown)
-    if shown.left_behind is not None:
+    yield from _step_lines(document)
+    if document.left_behind is not None:
         yield ""
-        yield from left_behind_lines(shown.left_behind)
-    if _state(row) == OperationState.OPEN:
+        yield from left_behind_lines(document.left_behind)
+    if _state_text(row) == OperationState.OPEN:
         yield ""
         yield "resume it with: " + Command("operation resume", row.operation_id, cluster=None)
 
 
-def _step_lines(shown: OperationShown) -> Iterator[str]:
-    for each in shown.steps:
-        words = "" if each.state in (StepState.DONE, StepState.PLANNED) else f" ({each.state})"
-        glyph = StepState(each.state).mark.glyph
-        if each.state == StepState.PLANNED:
+def _step_lines(document: OperationShown) -> Iterator[str]:
+    for record in document.steps:
+        state_suffix = "" if record.state in (StepState.DONE, StepState.PLANNED) else f" ({record.state})"
+        glyph = StepState(record.state).mark.glyph
+        if record.state == StepState.PLANNED:
             glyph = " "
-        yield f"{glyph} {each.step.number} {clipped(each.step.says)}{words}"
-        if each.error:
-            yield f"    {each.error}"
-        for name, value in each.found.items():
+        yield f"{glyph} {record.step.number} {clipped(record.step.says)}{state_suffix}"
+        if record.error:
+            yield f"    {record.error}"
+        for name, value in record.found.items():
             if "\n" not in value:  # certificates and other long texts are shown by `-o json` only
                 yield f"    {name.replace('_', ' ')}  {value}"
 

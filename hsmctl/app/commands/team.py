@@ -1,4 +1,9 @@
-"""`team`: show the shared state, break a lock, and work while S3 fails."""
+"""The commands `team status`, `unlock`, `offline` and `online`.
+
+A team shares hsmctl's state through an S3 bucket: the journal of changes, the locks that keep two changes of a cluster
+apart, and the holds that block deletions. `Team` in `app/team.py` does the work, and each `View` here says how a result
+is printed as text or JSON.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +34,7 @@ BREAK_GLASS = click.option(
 
 @dataclass(frozen=True, slots=True)
 class OfflinePermit:
-    """Until when this machine makes changes although the bucket fails."""
+    """The result of `team offline`: until when this machine may make changes without the bucket."""
 
     offline_until: datetime
 
@@ -83,6 +88,7 @@ noun = Noun("team", "Share locks, holds and operations through S3.", show_status
 
 
 def _show(session: Session) -> int:
+    """Print the team's status. If the shared state cannot be used, add a warning and return its exit code."""
     status, error = session.connection.use(Team).status()
     if error is None:
         return session.show(STATUS, status)

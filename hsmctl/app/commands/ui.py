@@ -1,4 +1,9 @@
-"""The command `ui`: open the terminal UI, or save one of its screens as a picture."""
+"""The command `ui`, which opens the terminal UI or saves one of its screens as an SVG picture.
+
+The UI itself is the package `hsmctl.screens`, which is imported only when this command runs. This module checks the
+options, starts the lab (the emulated CloudHSM) if it is needed, asks for MFA codes while the terminal is still free,
+and sends the log to a file. `app/root.py` finds the command under the name `noun`.
+"""
 
 from __future__ import annotations
 
@@ -107,8 +112,8 @@ def noun(
     Without a configuration file it first offers to do what `config setup` does, or to start the lab.
     With --lab it starts a lab as `lab up --demo` does, if there is none.
     """
-    found = read_ui(config_path(session.environ))
-    ui = replace(found, theme=theme or found.theme)
+    configured_ui = read_ui(config_path(session.environ))
+    ui = replace(configured_ui, theme=theme or configured_ui.theme)
     if (line is None) != (file is None):
         raise UsageError("ui", "--screenshot and --out must be given together", "--screenshot fleet --out fleet.svg")
     if words and line is not None:
@@ -117,19 +122,19 @@ def noun(
         line = f"{line} {name}"
     elif name:
         words = (*(words or ("overview",)), name)
-    shown = {"contexts": split_names(contexts), "regions": split_names(regions)}
+    scope = {"contexts": split_names(contexts), "regions": split_names(regions)}
     # Imported by name: commands must stay free of Textual.
     screens: Any = import_module("hsmctl.screens")
     if line is not None and file is not None:
         _sign_in(session, contexts)
-        picture = partial(screens.screenshot, session, ui, line, size=size, keys=split_names(keys), **shown)
-        return _draw(session, file, picture)
+        picture = partial(screens.screenshot, session, ui, line, size=size, keys=split_names(keys), **scope)
+        return _save_screenshot(session, file, picture)
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
         raise UsageError(
             "ui", "it needs a terminal", Command("status", cluster=SAME_CLUSTER) + " shows problems without one"
         )
     start_missing_lab(session)
-    with _log(folders(session.environ).state_folder) as stream:
+    with _open_log(folders(session.environ).state_folder) as stream:
         session.log_to(stream)
         if callable(signal.getsignal(signal.SIGINT)):
             signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio replaces only this handler by its own
@@ -138,11 +143,14 @@ def noun(
             if code is not None:
                 return int(code)
         _sign_in(session, contexts)
-        return int(screens.run(session, ui, words=words, **shown))
+        return int(screens.run(session, ui, words=words, **scope))
 
 
 def _sign_in(session: Session, contexts: str) -> None:
-    """Ask for MFA codes at the terminal. This connects the session, so its context must have been chosen."""
+    """Ask for the MFA codes of AWS profiles at the terminal.
+
+    This opens the session's connection, so the context must have been chosen before.
+    """
     if os.isatty(0):
         session.ask_for_mfa(split_names(contexts))
         MFA_CODES.raise_if_interrupted()
@@ -161,21 +169,21 @@ def start_missing_lab(session: Session) -> None:
 
 
 def _is_first_start(session: Session) -> bool:
-    """Return whether there is no configuration, and nothing else says what to show."""
-    named = session.flags != Flags() or chosen(session.flags, session.environ)
-    return not (named or os.path.lexists(config_path(session.environ)))
+    """Return whether there is no configuration file, and no option or variable selects a context."""
+    is_selected = session.flags != Flags() or chosen(session.flags, session.environ)
+    return not (is_selected or os.path.lexists(config_path(session.environ)))
 
 
-def _draw(session: Session, file: Path, picture: Callable[[], str]) -> int:
-    """Write the picture to a new file."""
-    with _log(session.connection.settings.state_folder) as stream:
+def _save_screenshot(session: Session, file: Path, picture: Callable[[], str]) -> int:
+    """Call `picture` to draw the screen, and write the SVG text that it returns to a new file."""
+    with _open_log(session.connection.settings.state_folder) as stream:
         session.log_to(stream)
-        drawn = picture()
-    write_output(file, _PICTURE, drawn.encode())
+        svg = picture()
+    write_output(file, _PICTURE, svg.encode())
     return ExitCode.OK
 
 
-def _log(folder: Path) -> TextIO:
+def _open_log(folder: Path) -> TextIO:
     """Open the log file for everything that would otherwise be printed across the screen."""
     try:
         path = private_folder(folder) / "ui.log"

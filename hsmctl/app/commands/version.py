@@ -1,4 +1,7 @@
-"""`version`: the version of hsmctl, and with `-o json` what a bug report needs."""
+"""The command `version`. With `-o json` it adds the versions of Python and the system, for bug reports.
+
+Without options, `__main__.py` prints the version before this module is loaded.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +26,13 @@ class Version:
 @verb("version", "hsmctl version", "hsmctl version -o json")
 def noun(session: Session) -> int:
     """Print the version of hsmctl."""
-    found = Version(version=__version__, python=platform.python_version(), system=platform.platform())
-    return session.show_local(VIEW, found)
+    versions = Version(version=__version__, python=platform.python_version(), system=platform.platform())
+    return session.show_local(VIEW, versions)
 
 
 VIEW: View[Version] = View(
     schema="version@1",
     document=Version,
-    lines=lambda found, _: [f"hsmctl {found.version}"],
-    names=lambda found: [found.version],
+    lines=lambda versions, _: [f"hsmctl {versions.version}"],
+    names=lambda versions: [versions.version],
 )

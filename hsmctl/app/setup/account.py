@@ -1,4 +1,9 @@
-"""The first part of the setup: the profile, the account, the region and the clusters."""
+"""The first part of `config setup`: chooses the AWS profile, the region and the clusters.
+
+`Setup` in `service.py` calls `AccountSetup.run`, which finds or creates a context (a named group of settings in the
+configuration file), saves it, and returns a connection to it for the later parts. The operator is asked only what
+options, the environment and AWS do not answer. A lab is hsmctl's emulation of CloudHSM on this machine.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,10 @@ from hsmctl.connection import Connection
 
 
 class AccountSetup:
-    """Finds or creates the context. `connect` opens a connection with the front end's way to ask for secrets."""
+    """Finds or creates the context that is being set up.
+
+    The argument `connect` opens a connection that prompts for secrets as the caller does, at the terminal or in the UI.
+    """
 
     def __init__(
         self,
@@ -54,10 +62,9 @@ class AccountSetup:
         self._profiles = {profile.name: profile for profile in described_profiles(environ)}
 
     def run(self) -> Connection:
-        """Sign in, and save the context with its clusters.
+        """Sign in, save the context with its clusters, and return a connection to it.
 
-        Raises:
-            HsmctlError: no profile has worked, or the file cannot be written.
+        Raises HsmctlError if no profile has worked, or the file cannot be written.
         """
         name = self._flags.context or self._environ.get("HSMCTL_CONTEXT", "")
         if self._flags.lab or name == LAB:
@@ -67,13 +74,15 @@ class AccountSetup:
         connection = self._first_connection(name)
         context = connection.context
         if not (context.region and (self._flags.region or context.name in self._contexts)):
-            connection = self._in_region_with_clusters(connection)
-        if not context.name and (existing := self._with(profile=context.profile, region=connection.context.region)):
+            connection = self._choose_region(connection)
+        if not context.name and (
+            existing := self._find_context(profile=context.profile, region=connection.context.region)
+        ):
             connection = self._sign_in(existing)
         context = replace(connection.context, name=connection.context.name or self._new_name(connection.context))
         account_id = connection.account.caller().account
         self._conversation.dialog.tell(Mark.REPORTED, f"Signed in to account {account_id}, {context.region}")
-        self._save(context, account_id, self._chosen_clusters(connection))
+        self._save(context, account_id, self._choose_clusters(connection))
         settings = load(Flags(context=context.name), self._environ)
         if settings.context.clusters != context.clusters:
             return self._connect(settings)
@@ -81,41 +90,52 @@ class AccountSetup:
         return connection
 
     def _first_connection(self, name: str) -> Connection:
-        """Return a connection whose credentials work: that of the context that is meant, or one for a profile."""
-        if existing := self._existing(name):
+        """Sign in with the existing context that is meant, or else with a new one for a profile.
+
+        Args:
+            name: The name of the context from --context or HSMCTL_CONTEXT; empty if there is none.
+        """
+        if existing := self._existing_context(name):
             return self._sign_in(existing)
-        usual = self._environ.get("AWS_PROFILE", "")
-        if self._flags.profile or self._flags.region or self._has_no_choice(usual):
-            only_profile = next(iter(self._profiles)) if self._has_one_profile(usual) else None
-            return self._sign_in(self._for_profile(name, self._flags.profile or usual or only_profile))
+        environment_profile = self._environ.get("AWS_PROFILE", "")
+        if self._flags.profile or self._flags.region or self._has_no_choice(environment_profile):
+            only_profile = next(iter(self._profiles)) if self._has_one_profile(environment_profile) else None
+            return self._sign_in(self._new_context(name, self._flags.profile or environment_profile or only_profile))
         connections: list[Connection] = []
         question = Question(
             text="AWS profile",
             choices={profile.name: f"{profile.sign_in}  {profile.region}" for profile in self._profiles.values()},
-            default=usual or ("default" if "default" in self._profiles else next(iter(self._profiles))),
+            default=environment_profile or ("default" if "default" in self._profiles else next(iter(self._profiles))),
         )
 
         def sign_in(profile: str) -> None:
-            connections.append(self._sign_in(self._for_profile(name, profile)))
+            connections.append(self._sign_in(self._new_context(name, profile)))
 
-        given = "" if self._conversation.dialog.can_ask or "default" not in self._profiles else "default"
-        if not self._conversation.insist(question, sign_in, given):
+        preset_answer = "" if self._conversation.dialog.can_ask or "default" not in self._profiles else "default"
+        if not self._conversation.insist(question, sign_in, preset_answer):
             raise UsageError("no AWS profile", f"there are {some(list(self._profiles))}", "choose one with --profile")
         return connections[0]
 
-    def _has_no_choice(self, usual_profile: str) -> bool:
-        if usual_profile and not self._conversation.dialog.can_ask:
+    def _has_no_choice(self, environment_profile: str) -> bool:
+        """Return whether there is no need to ask which profile to use."""
+        if environment_profile and not self._conversation.dialog.can_ask:
             return True
         return len(self._profiles) < 2 or "AWS_ACCESS_KEY_ID" in self._environ
 
-    def _has_one_profile(self, usual_profile: str) -> bool:
-        return len(self._profiles) == 1 and not (usual_profile or "AWS_ACCESS_KEY_ID" in self._environ)
+    def _has_one_profile(self, environment_profile: str) -> bool:
+        """Return whether there is exactly one profile, and the environment names no credentials."""
+        return len(self._profiles) == 1 and not (environment_profile or "AWS_ACCESS_KEY_ID" in self._environ)
 
-    def _existing(self, name: str) -> Context | None:
-        """Return the named context, else the one with the typed profile and region, else the default one."""
+    def _existing_context(self, name: str) -> Context | None:
+        """Return the named context, else the one with the typed profile and region, else the default.
+
+        Return None if a new context is needed.
+
+        Raises UsageError if the named context contradicts --profile, --region or --endpoint-url.
+        """
         flags = self._flags
-        typed = {"profile": flags.profile, "region": flags.region, "endpoint_url": flags.endpoint_url}
-        typed_values = {key: value for key, value in typed.items() if value}
+        options = {"profile": flags.profile, "region": flags.region, "endpoint_url": flags.endpoint_url}
+        typed_values = {key: value for key, value in options.items() if value}
         if name in self._contexts:
             context = self._contexts[name]
             for key, value in typed_values.items():
@@ -126,18 +146,21 @@ class AccountSetup:
         if name:
             return None
         if typed_values:
-            return self._with(**typed_values) if flags.profile else None
-        return self._with(name=ConfigFile(self._path, config_text(self._path)).default_context)
+            return self._find_context(**typed_values) if flags.profile else None
+        return self._find_context(name=ConfigFile(self._path, config_text(self._path)).default_context)
 
-    def _with(self, **values: str | None) -> Context | None:
+    def _find_context(self, **values: str | None) -> Context | None:
         """Return the first context for AWS that has these settings."""
         for context in self._contexts.values():
             if all(getattr(context, key) == value for key, value in values.items()) and not has_only_tokens(context):
                 return context
         return None
 
-    def _for_profile(self, name: str, profile_name: str | None) -> Context:
-        """Return a new context. A profile that points to a lab on this machine gets one for a rehearsal."""
+    def _new_context(self, name: str, profile_name: str | None) -> Context:
+        """Return a new context for a profile. If its endpoint is a lab, the context has `emulator` set.
+
+        Raises UsageError if the endpoint is on this machine and is not confirmed to be a lab.
+        """
         environ = self._environ
         profile = self._profiles.get(profile_name or "default", AwsProfile(name=""))
         region = self._flags.region or environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION") or profile.region
@@ -150,29 +173,31 @@ class AccountSetup:
             if lab.endpoint_url == endpoint:
                 return replace(context, emulator=True, endpoint_url=endpoint, ssh_config=lab.ssh_config)
         question = Question(text=f"The endpoint {endpoint} is on this machine. Is it a lab?", is_yes_or_no=True)
-        is_its_own = context.endpoint_url or profile.endpoint_url  # a variable may be left over from something else
-        if self._conversation.answers.emulator or (is_its_own and self._conversation.ask(question)):
+        explicit_endpoint = (
+            context.endpoint_url or profile.endpoint_url
+        )  # a variable may be left over from something else
+        if self._conversation.answers.emulator or (explicit_endpoint and self._conversation.ask(question)):
             return replace(context, emulator=True, endpoint_url=endpoint)
         fix = "if it is a lab, add --emulator; else unset AWS_ENDPOINT_URL and the profile's endpoint_url"
         raise UsageError(f"the AWS endpoint {endpoint}", "it is localhost", fix)
 
     def _sign_in(self, context: Context) -> Connection:
+        """Open a connection to a context and, if it has a region, test its credentials."""
         connection = self._connect(settings_for(context, Flags(), self._environ))
         connection.account.keep_answers()
         if context.region:
             connection.account.caller()
         return connection
 
-    def _in_region_with_clusters(self, connection: Connection) -> Connection:
-        """Return the same connection if its region has a cluster, else one in the region that has some.
+    def _choose_region(self, connection: Connection) -> Connection:
+        """Search for clusters, and return a connection to their region; ask if there are several.
 
-        Raises:
-            HsmctlError: no region could be read, or none was chosen.
+        Raises HsmctlError if no region could be read, or none was chosen.
         """
         context = connection.context
         search = search_regions(connection)
-        if unread := search.unread:
-            self._conversation.dialog.tell(Mark.UNREADABLE, f"Could not look for clusters in {unread}")
+        if unread_regions := search.unread:
+            self._conversation.dialog.tell(Mark.UNREADABLE, f"Could not look for clusters in {unread_regions}")
         region = None if context.region in search.errors else context.region
         if len(search.clusters) == 1:
             (region,) = search.clusters
@@ -181,7 +206,9 @@ class AccountSetup:
             question = Question(text="AWS region", choices=choices, default=next(iter(choices), ""))
             region = self._conversation.ask(question) or region
         if not region:
-            why = "no cluster was found in those that could be read" if unread else "no cluster was found in any"
+            why = (
+                "no cluster was found in those that could be read" if unread_regions else "no cluster was found in any"
+            )
             if search.clusters:
                 why = f"there are clusters in {some(list(search.clusters))}"
             raise UsageError("no AWS region", why, "choose one with --region")
@@ -190,14 +217,17 @@ class AccountSetup:
         return self._sign_in(replace(context, region=region))
 
     def _new_name(self, context: Context) -> str:
-        """Return a free name after the profile."""
+        """Return an unused name for a context, derived from its profile."""
         name = context_name_for(context.profile)
         numbered = (f"{name[:56]}-{number}" for number in count(2))
         names = chain((name, f"{name[:40]}-{context.region}"), numbered)
         return next(name for name in names if name not in self._contexts)
 
-    def _chosen_clusters(self, connection: Connection) -> Sequence[str]:
-        """Return the new value of `clusters`; empty if it stays. A context without it has all, also later ones."""
+    def _choose_clusters(self, connection: Connection) -> Sequence[str]:
+        """Return the new value of the setting `clusters`, or nothing if it is to stay as it is.
+
+        A context without this setting includes all clusters, also those that are created later.
+        """
         conversation = self._conversation
         is_new = connection.context.name not in self._contexts
         try:
@@ -215,42 +245,44 @@ class AccountSetup:
         sizes = {cluster.cluster_id: counted(len(cluster.active_hsms), "HSM") for cluster in clusters}
         names = some([f"{title(cluster)} ({sizes[cluster.cluster_id]})" for cluster in clusters])
         conversation.dialog.tell(Mark.REPORTED, f"{counted(len(clusters), 'cluster')} found: {names}")
-        included = connection.context.clusters
-        others = [cluster for cluster in clusters if cluster.cluster_id not in included]
-        chosen = [called(text, clusters).cluster_id for text in conversation.answers.clusters]
-        if not chosen and ((included and others) or (is_new and len(clusters) > 1)):
+        included_ids = connection.context.clusters
+        other_clusters = [cluster for cluster in clusters if cluster.cluster_id not in included_ids]
+        chosen_ids = [called(text, clusters).cluster_id for text in conversation.answers.clusters]
+        if not chosen_ids and ((included_ids and other_clusters) or (is_new and len(clusters) > 1)):
             question = Question(
                 text="Which clusters does this context get?",
-                choices={cluster.cluster_id: cluster.name for cluster in others},
+                choices={cluster.cluster_id: cluster.name for cluster in other_clusters},
                 default=ALL if is_new else "",
                 several=True,
             )
 
             def choose(answer: str) -> None:
-                chosen.extend([called(text, clusters).cluster_id for text in answer.split(",")])
+                chosen_ids.extend([called(text, clusters).cluster_id for text in answer.split(",")])
 
             conversation.insist(question, choose)
-        if included:
-            return list(dict.fromkeys((*included, *chosen)))
-        return chosen if is_new and len(set(chosen)) < len(clusters) else ()
+        if included_ids:
+            return list(dict.fromkeys((*included_ids, *chosen_ids)))
+        return chosen_ids if is_new and len(set(chosen_ids)) < len(clusters) else ()
 
     def _save(self, context: Context, account_id: str, clusters: Sequence[str]) -> None:
-        """Save the context; one that exists gets only what it lacks."""
-        saved = self._contexts.get(context.name)
+        """Save the context. An existing context gets only its missing settings and the new `clusters`."""
+        saved_context = self._contexts.get(context.name)
         values = {"profile": context.profile, "region": context.region, "account_id": account_id}
         values["endpoint_url"] = context.endpoint_url if context.emulator else self._flags.endpoint_url
-        settings = {key: value for key, value in values.items() if value and not (saved and getattr(saved, key))}
+        settings = {
+            key: value for key, value in values.items() if value and not (saved_context and getattr(saved_context, key))
+        }
         if clusters:
             settings["clusters"] = json.dumps(list(clusters))
-        if saved is None and context.emulator:
+        if saved_context is None and context.emulator:
             settings["emulator"] = "true"
-        if saved is None and context.ssh_config:
+        if saved_context is None and context.ssh_config:
             settings["ssh_config"] = str(context.ssh_config)
-        if saved is None and self._conversation.answers.read_only:
+        if saved_context is None and self._conversation.answers.read_only:
             settings["read_only"] = "true"
         with editing(self._path, self._environ) as file:
-            if saved is None:
+            if saved_context is None:
                 file.add_context(context.name)
-            if saved is None and not file.default_context:
+            if saved_context is None and not file.default_context:
                 file.set_default(context.name)
             file.set(context.name, settings)

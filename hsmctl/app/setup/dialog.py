@@ -1,4 +1,9 @@
-"""The questions of the setup, the answers that options give in advance, and what a front end must offer."""
+"""The interface between the guided setup and the operator.
+
+The setup asks a `SetupQuestion` through a `Dialog`, which the command `config setup` and the terminal UI each
+implement. `Answers` holds what the command's options have answered in advance, so that the setup can also run without a
+terminal.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +22,13 @@ MOST_LISTED = 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Question:
-    """Something that hsmctl cannot find out."""
+    """A question to the operator, with its proposed answers."""
 
     text: str
     default: str = ""
-    """The answer if only Enter is pressed; without one, that skips the question."""
+    """The answer if only Enter is pressed. If it is empty, Enter skips the question or means no."""
     about: str = ""
-    """A sentence before the question."""
+    """An explanation to show above the question."""
     choices: Mapping[str, str] = field(default_factory=dict)
     """Proposed answers with their descriptions; each can be chosen by its number."""
     several: bool = False
@@ -49,7 +54,10 @@ class Question:
         return lines
 
     def answer(self, typed: str) -> str:
-        """Parse the typed text; commas separate answers. Return nothing if the question is skipped or denied."""
+        """Return the answer that the typed text stands for; empty if it means "skip" or "no".
+
+        Numbers are replaced by their choices, and several answers are joined with commas.
+        """
         typed = typed.strip() or self.default
         if self.is_yes_or_no:
             return YES if typed.lower() in ("y", YES) else ""
@@ -65,7 +73,10 @@ class Question:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answers:
-    """What is not asked, because it is given. The context's name, profile and region are options of every command."""
+    """The answers that options give in advance.
+
+    The context's name, profile and region are not here, because they are options of every command.
+    """
 
     clusters: tuple[str, ...] = ()
     hosts: tuple[str, ...] = ()
@@ -74,28 +85,30 @@ class Answers:
     """The hosts to record without a login, or `all`."""
     ssh_config: Path | None = None
     cli: str = ""
+    """The path of cloudhsm-cli, for hosts on which it is not found."""
     config_folder: str = ""
-    """For hosts on which they are not found."""
+    """The configuration folder of cloudhsm-cli, for hosts on which it is not found."""
     password_sources: Mapping[str, str] = field(default_factory=dict)
-    """By `USER` or `CLUSTER/USER`."""
+    """Where each password is stored, by `USER` or `CLUSTER/USER`."""
     test_passwords: bool | None = None
+    """Whether to log in with the passwords; None to ask."""
     emulator: bool = False
+    """Whether an AWS endpoint on this machine is confirmed to be hsmctl's emulation."""
     read_only: bool = True
     """Whether a new context refuses changes."""
 
 
 class Dialog(Protocol):
-    """The operator, at a terminal or in the UI."""
+    """Asks the operator questions and shows results, at a terminal or in the UI."""
 
     @property
     def can_ask(self) -> bool:
         """Return whether somebody is there to answer; if not, every question is skipped."""
 
     def ask(self, question: Question) -> str:
-        """Wait for what is typed.
+        """Show the question, and return the text that the operator types.
 
-        Raises:
-            Interrupted: the operator has ended the setup.
+        Raises Interrupted if the operator has ended the setup.
         """
 
     def tell(self, mark: Mark, text: str, fix: str = "") -> None:

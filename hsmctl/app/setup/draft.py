@@ -1,4 +1,9 @@
-"""The context that is being set up: each answer is tried out, and saved as soon as it has passed."""
+"""The state that all parts of the guided setup (`config setup`) share.
+
+`SetupInterview` asks the questions, and collects what was skipped or has failed. `Draft` holds the context, the named
+group of settings that is being set up. An answer is first tried out without saving it, and is written to the
+configuration file as soon as it has worked, so an interrupted setup loses nothing.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,7 @@ from hsmctl.connection import Connection
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Omission:
-    """Something that stays unchecked."""
+    """Something that the setup has skipped: a sentence that says what, and the next step if there is one."""
 
     says: str
     fix: str | None
@@ -28,7 +33,7 @@ class Omission:
 
 @dataclass
 class Conversation:
-    """The questions of one run."""
+    """Asks the questions of one run of the setup, and records omissions and failures."""
 
     dialog: Dialog
     answers: Answers
@@ -36,7 +41,7 @@ class Conversation:
     has_failed: bool = False
     """Whether an answer has failed and nobody could give another."""
     denied_places: set[str] = field(default_factory=set)
-    """The passwords that IAM has refused so far, so that the last advice covers them all."""
+    """The stored passwords that IAM has denied so far, so that the last suggested policy covers all."""
 
     def ask(self, question: Question) -> str:
         """Return the answer; empty if it is skipped."""
@@ -44,9 +49,14 @@ class Conversation:
             return ""
         return question.answer(self.dialog.ask(question))
 
-    def insist(self, question: Question, accept: Callable[[str], object], given: str = "") -> bool:
-        """Ask, unless the answer is given, and again while `accept` refuses it. Returns False if it is skipped."""
-        answer = given or self.ask(question)
+    def insist(self, question: Question, accept: Callable[[str], object], first_answer: str = "") -> bool:
+        """Ask until an answer is accepted; return False if the question is skipped.
+
+        Args:
+            accept: Uses the answer, and raises `HsmctlError` to refuse it.
+            first_answer: An answer from an option, which is tried before anything is asked.
+        """
+        answer = first_answer or self.ask(question)
         while answer:
             try:
                 accept(answer)
@@ -69,7 +79,7 @@ class Conversation:
         self.has_failed = self.has_failed or not self.dialog.can_ask
 
     def omit(self, says: str, fix: str = "") -> None:
-        """Show what stays unchecked."""
+        """Show and record something that stays unchecked."""
         self.dialog.tell(Mark.UNPROVEN, says, fix)
         self.omissions.append(Omission(says=says, fix=fix or None))
 
@@ -90,24 +100,28 @@ class Draft:
         return self._saved.context
 
     def section(self, cluster: Cluster) -> ClusterSection | None:
-        """Return where a cluster's own settings go; None if it is the context's only one and has no section."""
+        """Return the section for a cluster's own settings.
+
+        Return None if it is the context's only cluster and has no section, so that its settings go into the context
+        itself.
+        """
         return section_if_needed(self.context, cluster, self.connection.account)
 
     def try_out(self, settings: Mapping[str, str], section: ClusterSection | None = None) -> None:
         """Use these settings on top of the saved ones, until the next call or `drop`."""
         file = ConfigFile(self.path, config_text(self.path))
         self._set(file, settings, section)
-        self._use(file)
+        self._apply_to_connection(file)
 
     def drop(self) -> None:
-        """Go on with what is saved."""
+        """Discard the settings that were tried out, and return to the saved ones."""
         self.connection.use_settings(self._saved)
 
     def save(self, settings: Mapping[str, str], section: ClusterSection | None = None) -> None:
         """Write settings of the context, or of one of its clusters."""
         with editing(self.path, self._environ) as file:
             self._set(file, settings, section)
-        self._use(file)
+        self._apply_to_connection(file)
         self._saved = self.connection.settings
 
     def _set(self, file: ConfigFile, settings: Mapping[str, str], section: ClusterSection | None) -> None:
@@ -116,10 +130,10 @@ class Draft:
         else:
             file.set(self.name, section.settings(settings), like=section.like)
 
-    def _use(self, file: ConfigFile) -> None:
+    def _apply_to_connection(self, file: ConfigFile) -> None:
         self.connection.use_settings(settings_for(file.contexts()[self.name], Flags(), self._environ))
 
 
 def title(cluster: Cluster) -> str:
-    """Return what the operator calls a cluster."""
+    """Return the cluster's Name tag, or else its id."""
     return cluster.name or cluster.cluster_id
