@@ -1,9 +1,15 @@
-"""Runs the steps of one operation so that another process can resume it after a crash.
+"""Runs the steps of one operation (a plan that was started), so that another process can resume it after a crash.
 
-Preconditions are checked again before every step, and each step is written to the journal before it starts. A finished
-step is never repeated, and a step that may have happened is looked for first. Steps that only wait change nothing, so
-the plan's preconditions are not checked before them. A step that may have happened stays uncertain until it is done: a
-retry that is refused proves nothing about the earlier attempt.
+`Operations` takes the lock and calls `OperationRun.events`. This module knows no concrete step: each area supplies a
+`Playbook`, with a `Runner` for each kind of step and a *reader* that checks each kind of precondition again.
+
+Preconditions are checked before every step, and the step is written to the journal before it starts. Steps that only
+wait change nothing, so the plan's own preconditions are not checked before them.
+
+A finished step is never repeated. A step that was started but has no result is *uncertain*. For example, CreateHsm was
+sent and the connection broke: on resuming, the runner's `look` first searches for the new HSM, so that no second one is
+bought. The step stays uncertain until it is done, because a retry that is refused proves nothing about the earlier
+attempt.
 """
 
 from __future__ import annotations
@@ -39,6 +45,7 @@ Reader = Callable[[Precondition, StepResults], Precondition]
 
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
+"""How long after its checks a step with `fresh_checks` may still make its change."""
 _CHECKS_REPEATED = timedelta(minutes=4)
 """The age at which a check is repeated before the step, so that it is still valid during the step."""
 _MOST_CHECKS = 3
@@ -50,37 +57,44 @@ _CERTAIN_FAILURES = (Conflict, Denied, DeviceError, UsageError)
 
 @dataclass(frozen=True, slots=True)
 class Runner:
-    """How one action is run."""
+    """The functions that perform one kind of step, such as creating an HSM. Only `run` is required.
+
+    Most of them get the step and the results of the earlier steps.
+    """
 
     run: Run
     look: Callable[[Step, StepResults], StepResults | None] | None = None
-    """Finds out whether a step happened: returns its results, or None if not; also gets the result of `before`."""
+    """Finds out whether an uncertain step has happened: returns its results, or None if it has not. The results that it
+    gets include those of `before`. Without `look`, an uncertain change cannot be resumed."""
     before: Callable[[Step, StepResults], StepResults] | None = None
-    """Returns what to store when the step starts, so that `look` can decide later."""
+    """Returns values to store when the step starts, such as the existing ids, so that `look` can decide later."""
     retry: Run | None = None
     """Runs instead of `run` if an earlier attempt may have changed something."""
     late: float = 0.0
-    """Seconds after its request in which the step can still take effect although no answer arrived."""
+    """For how many seconds an unanswered request can still take effect; `look` is repeated for this long."""
     fresh_checks: bool = False
-    """Whether the step stops once its checks are old. It must yield a text right before its change, and none after."""
+    """Whether the step is stopped if its checks have become too old, for example because the machine slept. The age is
+    tested at each progress text, so `run` must yield one right before its change, and none after."""
     uses: Callable[[Step, StepResults], Uses] = lambda _, __: Uses()
     """Names the files, client hosts, tokens and settings that the step still needs."""
     secrets: Callable[[Step, Operation], Iterable[StepSecret]] = lambda _, __: ()
     """Names what the step may prompt for, so that the terminal UI can ask before the operation starts."""
     upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
-    """Completes a step before it runs, from the rest of its plan; an earlier version may have stored it."""
+    """Fills in, from the rest of the plan, what a step lacks because an earlier version stored it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Playbook:
-    """How the plans of one command noun are run."""
+    """All that is needed to run the plans of one command noun, such as `cluster` or `key`."""
 
     runners: Mapping[str, Runner]
+    """The runners by `Step.action`."""
     readers: Mapping[str, Reader] = field(default_factory=dict)
+    """The functions that check preconditions again, by `Precondition.key`."""
     looking: Callable[[], AbstractContextManager[Mapping[str, Reader]]] | None = None
-    """Readers that share connections while all preconditions are checked; the default are `readers`."""
+    """Opens readers that share their connections for one round of checks; if None, `readers` are used."""
     surroundings: Surroundings = field(default_factory=Surroundings)
-    """What names mean in this process; `app/plans.py` sets it."""
+    """What the names of hosts, tokens and settings refer to in this process; `app/plans.py` sets it."""
     starting: Callable[[Plan], Plan] = lambda plan: plan
     """Gives the steps what was typed when the plan was confirmed, such as the reason for waiving a check.
 
@@ -96,7 +110,12 @@ class Playbook:
     """Raises Partial if a finished operation has not achieved all that was asked; there is nothing to resume then."""
 
     def guarding(self, action: str, key: str, reader: Reader, add_check: Callable[[Step, Plan], Step]) -> Playbook:
-        """The playbook in which no step of this action runs without the check `key`, whoever planned it."""
+        """Return a playbook in which no step of `action` runs without the check `key`, whoever planned it.
+
+        Args:
+            reader: Repeats that check before the step.
+            add_check: Returns the step with the check added; it is called for a step that lacks it.
+        """
         runner = self.runners[action]
 
         def upgrade(step: Step, plan: Plan) -> Step:
@@ -109,22 +128,21 @@ class Playbook:
         return replace(self, runners=runners, readers={**self.readers, key: reader})
 
     def uses(self, operation: Operation) -> list[Uses]:
-        """What the unfinished steps use."""
+        """Return the files, hosts, tokens and settings that each unfinished step uses."""
         steps = (record.step for record in operation.left if record.step.action in self.runners)
         return [self.runners[step.action].uses(step, operation.found) for step in steps]
 
     def resumable(self, operation: Operation) -> Operation:
-        """The operation as it is resumed.
+        """Return the operation with its steps upgraded, after checking that it may be resumed in this process.
 
-        Raises:
-            Conflict: here a remaining step would use other files, hosts or tokens than were planned.
+        Raises Conflict if a remaining step would use other files, hosts or tokens than were planned.
         """
         upgraded = self.upgraded(operation)
         self.surroundings.check(upgraded, self.uses(upgraded))
         return upgraded
 
     def upgraded(self, operation: Operation) -> Operation:
-        """The operation with its steps as this version runs them."""
+        """Return the operation with each step completed by its runner's `upgrade`."""
         records = []
         for record in operation.steps:
             runner = self.runners.get(record.step.action)
@@ -134,7 +152,7 @@ class Playbook:
         return replace(operation, steps=tuple(records))
 
     def look(self) -> AbstractContextManager[Mapping[str, Reader]]:
-        """The readers for checking all preconditions once."""
+        """Return a context manager that yields the readers for one round of checks."""
         if self.looking:
             return self.looking()
         return nullcontext(self.readers)
@@ -153,21 +171,21 @@ class OperationRun:
     """Raises an error unless this process still holds the lock on the target."""
 
     def events(self) -> Iterator[Event]:
-        """Run the unfinished steps."""
+        """Run the unfinished steps, and yield events about their progress. Nothing runs unless they are consumed."""
         operation = self.operation
         yield OperationStarted(operation.operation_id, operation.plan)
         results = operation.found
         for record in operation.left:
-            step_results = yield from self._step(record, results)
+            step_results = yield from self._run_step(record, results)
             results.update(step_results)
         self._record("operation-finished", found=results)
         self.playbook.afterwards(operation.plan)
         self.playbook.check_result(operation.plan, results)
         yield OperationFinished(operation.operation_id, results)
 
-    def _step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
-        """Run one step, unless it has already happened."""
-        runner = _runner(self.playbook, record.step)
+    def _run_step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
+        """Run one step unless it has already happened, and return its results."""
+        runner = _find_runner(self.playbook, record.step)
         step_results = yield from self._earlier_results(record, runner, results)
         if step_results is not None:
             yield StepStarted(record.number, record.step)
@@ -192,7 +210,11 @@ class OperationRun:
         return step_results
 
     def _confirm_lock(self, record: StepRecord) -> None:
-        """Check the lock after the start of a step is recorded: a machine that takes it later then sees the record."""
+        """Check that the lock is still held.
+
+        This comes after `step-started` is recorded, so that a machine which takes the lock later is sure to see that
+        record.
+        """
         try:
             self.confirm_lock()
         except HsmctlError as error:
@@ -210,7 +232,7 @@ class OperationRun:
         if runner.retry and record.changed:
             run = runner.retry
         try:
-            return (yield from self._follow(record.number, record.step, run(record.step, results), expires))
+            return (yield from self._relay_progress(record.number, record.step, run(record.step, results), expires))
         except HsmctlError as error:
             is_cut_off = isinstance(error, DeviceError) and error.is_cut_off
             certain = isinstance(error, _CERTAIN_FAILURES) and not is_cut_off and not record.changed
@@ -220,11 +242,11 @@ class OperationRun:
                 raise
             self._close_if_unchanged()
             if isinstance(error, CloudHsmRefusal):
-                raise self._in_context(error, results.get("cluster_id", "")) from error
+                raise self._add_cluster_state(error, results.get("cluster_id", "")) from error
             raise
 
-    def _in_context(self, error: Conflict, cluster_id: str) -> Conflict:
-        """AWS's refusal, with the cluster's state and the next command for that state."""
+    def _add_cluster_state(self, error: Conflict, cluster_id: str) -> Conflict:
+        """Return AWS's refusal with the cluster's state added, and the command that suits that state."""
         try:
             cluster = self.account.cluster(cluster_id)
         except HsmctlError:
@@ -234,10 +256,9 @@ class OperationRun:
     def _earlier_results(
         self, record: StepRecord, runner: Runner, results: StepResults
     ) -> Generator[Event, None, StepResults | None]:
-        """The results of a step that has already happened; None if it must run.
+        """Return the results of an uncertain step if it has happened, or None if the step must run.
 
-        Raises:
-            Conflict: the step may have happened, and hsmctl cannot find out.
+        Raises Conflict if the step may have happened, and hsmctl cannot find out.
         """
         if record.state is not StepState.UNCERTAIN:
             return None
@@ -271,9 +292,10 @@ class OperationRun:
     ) -> StepResults:
         """Check the preconditions again, refuse the step if one is not met, and return what to store at its start.
 
-        `check_times` has, by position, when each precondition was last checked; recent ones are skipped. The readers
-        share what they read, so a check counts from the start of the round. Its own duration is not held against it,
-        because thousands of keys take longer to list than a check is valid.
+        Args:
+            check_times: When each precondition was last checked, by its position; it is updated here, and recent checks
+                are skipped. Readers share what they read, so a check counts from the start of the round. Its own
+                duration is added, because listing thousands of keys takes longer than a check is valid.
         """
         step = record.step
         began = self.clock.now()
@@ -287,7 +309,7 @@ class OperationRun:
                     is_recent = position in check_times and began - check_times[position] < _CHECKS_REPEATED
                     if precondition.key and not is_recent:
                         started = self.clock.monotonic()  # it stands still while this machine sleeps
-                        _check_again(precondition, readers[precondition.key](precondition, results))
+                        _enforce_repeated_check(precondition, readers[precondition.key](precondition, results))
                         check_times[position] = began + timedelta(seconds=self.clock.monotonic() - started)
             if runner.before:
                 return runner.before(step, results)
@@ -303,10 +325,13 @@ class OperationRun:
         if not operations_by_id[self.operation.operation_id].changed:
             self._record("operation-refused")
 
-    def _follow(
+    def _relay_progress(
         self, number: int, step: Step, run: Generator[str, None, StepResults], expires: datetime | None
     ) -> Generator[Event, None, StepResults]:
-        """Turn the progress texts of a running step into events; it does not continue after `expires`."""
+        """Yield the progress texts of a running step as events, and return its results.
+
+        Raises Unreachable if the step reports progress after `expires`, when its checks are too old.
+        """
         began = self.clock.now()
         while True:
             try:
@@ -337,18 +362,17 @@ class OperationRun:
         self.journal.append(kind, {"operation": self.operation.operation_id, **fields})
 
 
-def _check_again(planned: Precondition, repeated: Precondition) -> None:
-    """Refuse a step whose check has failed. If it may be unknown, say so where the plan did not."""
+def _enforce_repeated_check(planned: Precondition, repeated: Precondition) -> None:
+    """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not when planned."""
     repeated.check()
     if repeated.unknown and not planned.unknown:
         _logger.warning("could not check again that %s: %s", planned.what, repeated.why)
 
 
-def _runner(playbook: Playbook, step: Step) -> Runner:
-    """The runner of a step.
+def _find_runner(playbook: Playbook, step: Step) -> Runner:
+    """Return the runner for a step.
 
-    Raises:
-        Conflict: this version of hsmctl does not know the step.
+    Raises Conflict if this version of hsmctl does not know the step.
     """
     if step.action not in playbook.runners:
         raise Conflict(f"{step.action}: {step.says}", "this version of hsmctl does not know this step", "update hsmctl")

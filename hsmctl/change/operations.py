@@ -1,4 +1,13 @@
-"""Starts, resumes, abandons and finds operations; only one at a time changes a target."""
+"""Starts, resumes, abandons and finds operations. Every change that hsmctl makes goes through here.
+
+An *operation* is a `Plan` that was started. Its only record is the journal, so it can be listed and resumed after a
+crash. Its *target* is what it changes: a cluster, a host or a token. `OperationRun` runs the steps with the *playbook*
+that the caller supplies.
+
+Two things keep changes of one target apart. A lock excludes other processes while the steps run. And an *open*
+operation, one that was interrupted and neither resumed nor abandoned, blocks new plans, because they would start from a
+half-finished change.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +31,7 @@ from hsmctl.change.storage import Journal, Locks
 
 
 def _new_id() -> str:
-    """A fresh operation id, sortable by time."""
+    """Return a new operation id, which sorts by time."""
     from ulid import ULID
 
     return str(ULID())
@@ -30,7 +39,7 @@ def _new_id() -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operations:
-    """Runs plans; every change that hsmctl makes goes through here."""
+    """Runs plans as operations, and looks up earlier operations in the journal."""
 
     clock: Clock
     journal: Journal
@@ -50,16 +59,16 @@ class Operations:
         """
         break_glass = self.guard()
         self.account.forget_answers()
-        self._check_fresh(plan)
+        self._check_plan_age(plan)
         check_preconditions(plan)
         plan = playbook.starting(plan)
-        caller = self._checked_caller(plan)
+        caller = self._verify_caller(plan)
         with self.locks.hold(plan.target):
             self.check_free(plan)
             operation = new_operation(self.new_id(), plan)
             plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
-            yield from self._running(playbook.upgraded(operation), playbook).events()
+            yield from self._new_run(playbook.upgraded(operation), playbook).events()
 
     def resume(self, operation_id: str, playbook: Playbook, *, confirmed: bool) -> Iterator[Event]:
         """Continue an open operation at its first unfinished step.
@@ -73,7 +82,7 @@ class Operations:
         break_glass = self.guard()
         self.account.forget_answers()
         operation = self.find(operation_id)
-        caller = self._checked_caller(operation.plan)
+        caller = self._verify_caller(operation.plan)
         self._check_region(operation.plan)
         with self.locks.hold(operation.plan.target):
             operation = playbook.resumable(self.open_one(operation_id))
@@ -82,7 +91,7 @@ class Operations:
                 raise UsageError(operation_id, "an unfinished step is destructive and must be confirmed again", hint)
             playbook.resuming(operation)
             self._record(operation, "operation-resumed", caller=caller.arn, break_glass=break_glass)
-            yield from self._running(playbook.upgraded(self.open_one(operation_id)), playbook).events()
+            yield from self._new_run(playbook.upgraded(self.open_one(operation_id)), playbook).events()
 
     def abandon(self, operation_id: str, reason: str) -> Operation:
         """Close an open operation without undoing anything.
@@ -98,18 +107,17 @@ class Operations:
         return self.find(operation_id)
 
     def all(self) -> tuple[Operation, ...]:
-        """All operations in the journal, oldest first; this reads the whole history."""
+        """Return all operations, oldest first. This reads the whole journal, so prefer `current`."""
         return operations(self.journal.records())
 
     def current(self) -> tuple[Operation, ...]:
-        """The open operations and the closed ones that still matter, oldest first; see `rules/summary.py`."""
+        """Return the open operations and the closed ones that the journal's summary keeps, oldest first."""
         return self.journal.summary().operations
 
     def find(self, operation_id: str) -> Operation:
-        """The operation with this id, or with the only id that starts or ends with this text.
+        """Return the operation with this id, or with the only id that starts or ends with this text.
 
-        Raises:
-            Conflict: no operation matches, or several.
+        Raises Conflict if no operation matches, or several do.
         """
         for operation in self.current():
             if operation.operation_id == operation_id:
@@ -134,10 +142,9 @@ class Operations:
         )
 
     def open_one(self, operation_id: str) -> Operation:
-        """The open operation with this id.
+        """Return the open operation with this id.
 
-        Raises:
-            Conflict: the operation is not open.
+        Raises Conflict if the operation is not open.
         """
         operation = self.find(operation_id)
         if operation.state is not OperationState.OPEN:
@@ -149,7 +156,7 @@ class Operations:
         return operation
 
     def open_on(self, plan: Plan) -> tuple[Operation, ...]:
-        """The open operations on the plan's target."""
+        """Return the open operations on the plan's target."""
         return tuple(
             operation
             for operation in self.current()
@@ -158,12 +165,15 @@ class Operations:
         )
 
     def with_preconditions(self, plan: Plan) -> Plan:
-        """The plan with an unmet precondition for each open operation on its target, and a warning of lost records."""
-        preconditions = (*map(self._blocked_by, self.open_on(plan)), *plan.preconditions)
+        """Return the plan with a failed precondition for each open operation on its target.
+
+        If the journal is damaged, a warning is added, because such an operation may be missing.
+        """
+        preconditions = (*map(self._blocking_precondition, self.open_on(plan)), *plan.preconditions)
         return replace(plan, preconditions=preconditions, warnings=(*plan.warnings, *self.lost()))
 
     def lost(self) -> tuple[str, ...]:
-        """Warnings about damaged lines of the journal: operations can be missing."""
+        """Return a warning if lines of the journal are damaged, so that operations may be missing; else nothing."""
         damaged_lines = self.journal.damaged()
         if not damaged_lines:
             return ()
@@ -171,19 +181,19 @@ class Operations:
         return (f"{what}: an open operation may be missing; see " + Command("doctor", cluster=None),)
 
     def holder(self, operation: Operation) -> int | None:
-        """The id of the local process that is running an open operation, or None."""
+        """Return the id of the local process that is running an open operation, or None."""
         if operation.state is OperationState.OPEN:
             return self.locks.holder(operation.plan.target)
         return None
 
     def running_elsewhere(self, operation: Operation) -> str:
-        """The user and machine that are running an open operation; empty unless that is another machine."""
+        """Return "USER on MACHINE" if another machine is running an open operation; otherwise an empty text."""
         if operation.state is OperationState.OPEN:
             return self.locks.holder_elsewhere(operation.plan.target)
         return ""
 
     def running_by(self, operation: Operation) -> str:
-        """Where an open operation is running, in words that follow "running"; empty if it is interrupted."""
+        """Return words to follow "running", such as "in process 42"; empty if no process runs the operation."""
         if process := self.holder(operation):
             return f"in process {process}"
         if owner := self.running_elsewhere(operation):
@@ -203,8 +213,8 @@ class Operations:
                 Command("operation resume", operation.operation_id, cluster=None) + ", or abandon it",
             )
 
-    def _blocked_by(self, operation: Operation) -> Precondition:
-        """The unmet precondition that an open operation has ended."""
+    def _blocking_precondition(self, operation: Operation) -> Precondition:
+        """Return the failed precondition which says that this operation is still open."""
         why = f"{operation.operation_id}: {operation.plan.title}"
         where = self.running_by(operation)
         if where:
@@ -220,7 +230,7 @@ class Operations:
             fix=fix,
         )
 
-    def _running(self, operation: Operation, playbook: Playbook) -> OperationRun:
+    def _new_run(self, operation: Operation, playbook: Playbook) -> OperationRun:
         return OperationRun(
             operation=operation,
             playbook=playbook,
@@ -230,7 +240,7 @@ class Operations:
             confirm_lock=lambda: self.locks.confirm(operation.plan.target),
         )
 
-    def _check_fresh(self, plan: Plan) -> None:
+    def _check_plan_age(self, plan: Plan) -> None:
         if self.clock.now() - plan.made_at > CONFIRMATION_LIFE:
             minutes = CONFIRMATION_LIFE.total_seconds() / 60
             raise Conflict(plan.title, f"the plan is older than {minutes:.0f} min", "run the command again")
@@ -243,8 +253,8 @@ class Operations:
         if region not in ("", plan.region):
             raise Conflict(plan.title, f"it was started in {plan.region}, not in {region}", f"--region {plan.region}")
 
-    def _checked_caller(self, plan: Plan) -> Caller:
-        """The AWS caller, who must belong to the plan's account; empty if the plan has no account."""
+    def _verify_caller(self, plan: Plan) -> Caller:
+        """Return the AWS caller, or raise Denied if its account is not the plan's. Empty for a plan without account."""
         if not plan.account:
             return Caller(account="", arn="")
         caller = self.account.caller()

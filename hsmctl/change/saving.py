@@ -1,7 +1,11 @@
-"""Records in the configuration what a plan creates.
+"""Updates hsmctl's configuration file with what a plan creates, such as the location of a new user's password.
 
-A plan names the settings. The terminal UI, and a command with `--save`, add the step that writes them; otherwise the
-result has the `config set` that does the same. A file that cannot be written stops no operation.
+A plan describes the update as `NewSettings`, for a *context* (a named set of settings) or one of its *sections* (the
+settings of one cluster). The terminal UI, and a command with `--save`, add a step that writes them. Otherwise the
+operator is shown the `config set` command that does the same.
+
+Whether the file can be written is checked when planning. If writing fails later all the same, the operation still runs
+to its end, and then reports a partial result.
 """
 
 from __future__ import annotations
@@ -32,18 +36,19 @@ if TYPE_CHECKING:
     from hsmctl.base.settings.editor import ConfigFile
 
 _NOT_SAVED = "not_saved"
+"""The name of the step result that has the error if the settings could not be written."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SavedContext(Inputs):
-    """A context and its file."""
+    """The configuration file and the name of the context in which settings are to be saved."""
 
     file: str
     context: str
 
     @classmethod
     def current(cls, settings: Settings, environ: Mapping[str, str]) -> SavedContext:
-        """The context of this run."""
+        """Return the file and the context that this command uses."""
         name = settings.context.name
         path = settings.lab_home / "context.toml" if name == LAB else config_path(environ)
         return cls(file=str(path.absolute()), context=name)
@@ -67,20 +72,20 @@ class SavedContext(Inputs):
         with editing(Path(self.file)) as file:
             self._edit(file, new)
 
-    def _edit(self, file: ConfigFile, new: NewSettings) -> None:
-        if new.removes and new.section:
-            file.unset(self.context, f"cluster.{new.section.name}")
+    def _edit(self, file: ConfigFile, new_settings: NewSettings) -> None:
+        if new_settings.removes and new_settings.section:
+            file.unset(self.context, f"cluster.{new_settings.section.name}")
         else:
-            file.set(self.context, new.dotted, add=new.add, like=new.like)
+            file.set(self.context, new_settings.dotted, add=new_settings.add, like=new_settings.like)
 
 
 def with_save_step(plan: Plan, target: SavedContext) -> Plan:
-    """The plan with the step that saves its settings. It comes before the last, whose check may fail.
+    """Return the plan with a step that saves its settings.
 
-    A section is renamed or removed only after all steps, when that has happened to its cluster.
+    The step comes before the last one, whose check may fail although the change has been made. A section is renamed or
+    removed only after all steps, when that has happened to its cluster. A plan without steps only gets the advice.
 
-    Raises:
-        HsmctlError: they could not be saved.
+    Raises HsmctlError if the settings could not be saved.
     """
     if plan.settings is None or not plan.steps:
         return with_save_advice(plan)
@@ -97,14 +102,18 @@ def with_save_step(plan: Plan, target: SavedContext) -> Plan:
 
 
 def with_save_advice(plan: Plan) -> Plan:
-    """The plan with the command that saves its settings, as a warning."""
+    """Return the plan with a warning that has the command to save its settings."""
     if plan.settings is None:
         return plan
     return replace(plan, warnings=(*plan.warnings, plan.settings.advice))
 
 
 def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> Playbook:
-    """The playbook that also runs the step; `use` gets the settings when they are saved."""
+    """Return the playbook extended by a runner for the step that saves settings.
+
+    Args:
+        use: Is called with the settings once they are saved, so that the running process can apply them.
+    """
 
     def save(step: Step, _: StepResults) -> Wait[StepResults]:
         target = SavedContext.of(step.inputs)
@@ -127,26 +136,41 @@ def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> P
 
 
 def has_saved(step: Step, results: StepResults) -> bool:
-    """Whether a finished step has written settings."""
+    """Return whether a finished step has written settings."""
     return step.action == SAVE_SETTINGS and _NOT_SAVED not in results
 
 
-def context_with(context: Context, new: NewSettings | None) -> Context:
-    """The context as it is when these settings are saved."""
-    if new is None:
+def context_with(context: Context, new_settings: NewSettings | None) -> Context:
+    """Return the context as it will be once these settings are saved; no file is changed."""
+    if new_settings is None:
         return context
-    if new.section is None:
-        return replace(context, **_changes(context, context, new))
-    if new.removes or new.new_section_name:
-        return replace(context, cluster=_with_moved_section(context.cluster, new.section, new.new_section_name))
-    own = context.cluster.get(new.section.name) or context.cluster.get(new.like) or ClusterEntry()
-    return replace(context, cluster={**context.cluster, new.section.name: replace(own, **_changes(context, own, new))})
+    if new_settings.section is None:
+        return replace(context, **_changed_fields(context, context, new_settings))
+    if new_settings.removes or new_settings.new_section_name:
+        return replace(
+            context, cluster=_with_moved_section(context.cluster, new_settings.section, new_settings.new_section_name)
+        )
+    section_settings = (
+        context.cluster.get(new_settings.section.name) or context.cluster.get(new_settings.like) or ClusterEntry()
+    )
+    return replace(
+        context,
+        cluster={
+            **context.cluster,
+            new_settings.section.name: replace(
+                section_settings, **_changed_fields(context, section_settings, new_settings)
+            ),
+        },
+    )
 
 
 def _with_moved_section(
     sections: Mapping[str, ClusterEntry], section: ClusterSection, new_name: str
 ) -> dict[str, ClusterEntry]:
-    """The sections after one was renamed, or copied from the one that it is like; without `new_name`, removed."""
+    """Return the sections after one was renamed to `new_name`, or removed if that is empty.
+
+    If the section does not exist, the one that its `like` names is copied instead.
+    """
     moved_sections = dict(sections)
     entry = moved_sections.pop(section.name, None) or sections.get(section.like)
     if entry and new_name:
@@ -154,25 +178,31 @@ def _with_moved_section(
     return moved_sections
 
 
-def _changes(context: Context, own: Context | ClusterEntry, new: NewSettings) -> dict[str, Any]:
-    """The new values of the fields of a context or a section."""
-    entry = _entry(new.values)
-    changes: dict[str, Any] = {key: getattr(entry, key) for key in new.values if "." not in key}
-    changes["passwords"] = {**own.passwords, **entry.passwords}
-    changes["admin_keys"] = {**own.admin_keys, **entry.admin_keys}
-    if new.add:
+def _changed_fields(context: Context, current: Context | ClusterEntry, new_settings: NewSettings) -> dict[str, Any]:
+    """Return the new values, by field, for `current`, which is the context itself or one of its sections.
+
+    A list that is extended, and that the section does not set yet, starts from the list that it inherits.
+    """
+    entry = _parse_section(new_settings.values)
+    changes: dict[str, Any] = {key: getattr(entry, key) for key in new_settings.values if "." not in key}
+    changes["passwords"] = {**current.passwords, **entry.passwords}
+    changes["admin_keys"] = {**current.admin_keys, **entry.admin_keys}
+    if new_settings.add:
         inherited = {
             "crypto_users": context.crypto_users,
             "clients": tuple(client.name for client in unassigned_clients(context)),
         }
         for key in inherited.keys() & changes.keys():
-            earlier = inherited[key] if getattr(own, key) is None else getattr(own, key)
+            earlier = inherited[key] if getattr(current, key) is None else getattr(current, key)
             changes[key] = tuple(dict.fromkeys((*earlier, *changes[key])))
     return changes
 
 
-def _entry(values: Mapping[str, str]) -> ClusterEntry:
-    """Typed values as the loader reads them. Their paths are absolute, and their hosts exist."""
+def _parse_section(values: Mapping[str, str]) -> ClusterEntry:
+    """Parse the texts of settings as the configuration loader does, by loading a minimal context.
+
+    Their paths must be absolute. The hosts that they name are declared in that context, so that it is valid.
+    """
     table: dict[str, Any] = {"passwords": {}, "admin_keys": {}}
     for name, text in values.items():
         value = typed_value(parse_key(f"cluster.any.{name}"), text)

@@ -1,4 +1,11 @@
-"""What changes store: the journal, locks and holds, on this machine or in a team's bucket."""
+"""Declares the storage that changes depend on: the journal, locks and holds.
+
+The *journal* records each step of a change, so that it can be audited and resumed. A *lock* excludes other processes
+while a change runs. A *hold* is a lasting mark with which an operator blocks deletions in a cluster, for example while
+a key is missing on one HSM.
+
+The package `state` implements each protocol twice: with files on this machine, and with a team's S3 bucket.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +21,7 @@ from hsmctl.change.rules.summary import Summary
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hold:
-    """While it exists, this cluster refuses removals, scale-down and migration."""
+    """A mark on a cluster. While it exists, hsmctl refuses removals, scale-down and migration there."""
 
     cluster_id: str
     reason: str
@@ -24,7 +31,10 @@ class Hold:
 
 
 class HoldsUnread(HsmctlError):
-    """A team's holds could not be read, so there may be more than this machine knows; exits as its cause does."""
+    """A team's holds could not be read, so there may be more than this machine knows.
+
+    It has the message and the exit code of its cause.
+    """
 
     def __init__(self, cause: HsmctlError, known: tuple[Hold, ...] = (), *, offline: bool = False) -> None:
         super().__init__(cause.what, cause.why, cause.hint)
@@ -43,23 +53,25 @@ class Journal(Protocol):
         ...
 
     def summary(self) -> Summary:
-        """What the records say about the present; it costs the same however many there are."""
+        """Return the open operations and the other records that still matter, without reading all records."""
         ...
 
     def records(self, since: datetime | None = None) -> Iterator[Mapping[str, object]]:
-        """The readable records, oldest first. Without `since` it costs the whole history, so prefer `summary`.
+        """Yield the readable records, oldest first.
 
-        With it, older records may be left out, unless their operation has a later one.
+        Args:
+            since: Allows older records to be left out, except those of an operation that also has a later record.
+                Without it the whole history is read, so prefer `summary`.
         """
         ...
 
     def damaged(self) -> tuple[int, ...]:
-        """The numbers of unreadable lines, whose records are missing."""
+        """Return the numbers of the damaged lines, whose records may be missing."""
         ...
 
 
 class Locks(Protocol):
-    """Locks that let only one process change a cluster: of this machine, or with a shared state of all machines."""
+    """Locks that let only one process change a cluster: on this machine, or with shared state in a whole team."""
 
     def hold(self, name: str) -> AbstractContextManager[None]:
         """Hold the lock while the context lasts.
@@ -70,11 +82,11 @@ class Locks(Protocol):
         ...
 
     def holder(self, name: str) -> int | None:
-        """The id of the process of this machine that holds the lock, or None."""
+        """Return the id of the process of this machine that holds the lock, or None."""
         ...
 
     def holder_elsewhere(self, name: str) -> str:
-        """The user and machine that hold the lock; empty unless another machine is seen to hold it."""
+        """Return "USER on MACHINE" if another machine is seen to hold the lock; otherwise an empty text."""
         ...
 
     def confirm(self, name: str) -> None:
@@ -90,20 +102,20 @@ class Holds(Protocol):
     """The holds set on this machine, or with a shared state on any machine."""
 
     def all(self) -> tuple[Hold, ...]:
-        """All holds, sorted by cluster.
+        """Return all holds, sorted by cluster.
 
-        Raises:
-            Conflict: a hold cannot be read; removals must then be refused.
-            HoldsUnread: the team's holds cannot be read.
+        Raises Conflict if a hold cannot be read; removals must then be refused.
+
+        Raises HoldsUnread if the team's holds cannot be read.
         """
         ...
 
     def of(self, cluster_id: str) -> Hold | None:
-        """The hold on this cluster, or None.
+        """Return the hold on this cluster, or None.
 
-        Raises:
-            Conflict: the hold cannot be read; removals must then be refused.
-            HoldsUnread: the team's holds cannot be read.
+        Raises Conflict if the hold cannot be read; removals must then be refused.
+
+        Raises HoldsUnread if the team's holds cannot be read.
         """
         ...
 

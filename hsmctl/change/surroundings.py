@@ -1,4 +1,10 @@
-"""Keeps a resumed operation from using other files, hosts or tokens than those for which it was planned."""
+"""Keeps a resumed operation from using other files, hosts or tokens than those for which it was planned.
+
+Steps refer to hosts, tokens and settings by name, and the configuration can change while an operation is interrupted.
+So when it starts, the plan stores the *meaning* of each name: for example, that `client web1` is the host 10.0.1.5. If
+`web1` is 10.0.2.9 when somebody resumes it, that is refused. Files and keyring entries also tie an operation to the
+machine on which it last ran.
+"""
 
 from __future__ import annotations
 
@@ -16,20 +22,21 @@ THIS_MACHINE = "this machine"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Surroundings:
-    """What names mean in this process. Each meaning is a text without secrets; it is empty for an unknown name.
+    """Functions that say what the name of a client host, token or setting refers to in this process.
 
-    A meaning that ends with THIS_MACHINE is another one on every machine.
+    Each meaning is a text without secrets, and empty for an unknown name. One that ends with `THIS_MACHINE` refers to
+    something else on every machine, even if the text is the same.
     """
 
     machine: Callable[[], str] = str
-    """This machine as the shared journal names it, HOST/ID; empty without a shared state."""
+    """Returns this machine as the shared journal names it, HOST/ID; empty without shared state."""
     client: Callable[[str], str] = str
     token: Callable[[str], str] = str
     setting: Callable[[str, str], str] = lambda key, _: key
-    """Gets the key, and the id or name of the cluster."""
+    """Returns the meaning of a setting, given its key and the id or name of the cluster."""
 
     def meanings(self, plan: Plan, uses: Iterable[Uses]) -> dict[str, str]:
-        """What the names mean now for the cluster of a plan, by texts such as `client web1`."""
+        """Return the present meaning of each name that the steps use, by labels such as `client web1`."""
 
         def setting(key: str) -> str:
             return self.setting(key, plan.cluster_id or plan.subject)
@@ -79,7 +86,7 @@ class Surroundings:
                 raise Conflict(what, why, "resume it with the earlier settings; or " + start_again)
 
     def _is_another_machine(self, machine: str) -> bool:
-        """Only the ids of HOST/ID are compared, because a machine can get another host name."""
+        """Return whether HOST/ID names another machine. Only the ID counts, because a host name can change."""
         machine_id = machine.rpartition("/")[2]
         own_id = self.machine().rpartition("/")[2]
         return machine_id not in ("", own_id)

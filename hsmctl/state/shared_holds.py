@@ -1,14 +1,12 @@
 """Stores holds in a team's shared journal, so that every machine sees them.
 
 A *hold* blocks the deletion of a cluster's HSMs and keys until an operator releases it. It is kept in *documents*, the
-named texts that the shared journal carries:
+named texts that the shared journal carries. `holds/CLUSTER` is the latest hold on a cluster.
 
-- `holds/CLUSTER` is the latest hold on a cluster.
-
-- `released/CLUSTER/TIME` ends the hold that was set at TIME. The hold is not simply removed, because a release that was
+`released/CLUSTER/TIME` ends the hold that was set at TIME. The hold is not simply removed, because a release that was
 queued offline could then arrive late and remove a colleague's newer hold.
 
-- `joined/CLUSTER/TIME` marks a hold from this machine's own files as uploaded. Otherwise the local file would bring the
+`joined/CLUSTER/TIME` marks a hold from this machine's own files as uploaded. Otherwise the local file would bring the
 hold back after a colleague has released it.
 """
 

@@ -1,1 +1,1 @@
-"""Decisions and values of change: pure functions, standard library only."""
+"""The data types of plans and operations, and pure functions on them; only the standard library is used."""

@@ -1,4 +1,9 @@
-"""Events of a running plan; the CLI prints them and the UI shows them."""
+"""The progress events that `Operations.apply` and `Operations.resume` yield; the CLI and the UI display them.
+
+An operation (a plan that was started) yields `OperationStarted`, then `StepStarted`, any `StepProgress` and `StepDone`
+for each step, and last `OperationFinished`. A step that waits before it starts can yield progress earlier. A failure is
+no event: it is raised as an exception.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ from hsmctl.change.rules.plan import Plan, Step
 
 @dataclass(frozen=True, slots=True)
 class OperationStarted:
-    """An operation started."""
+    """An operation was started or resumed."""
 
     operation_id: str
     plan: Plan
@@ -27,7 +32,7 @@ class StepStarted:
 
 @dataclass(frozen=True, slots=True)
 class StepProgress:
-    """Progress of a step that is still running."""
+    """Progress of a step that is not finished. `usual` is how long such a step normally takes, if known."""
 
     number: int
     text: str

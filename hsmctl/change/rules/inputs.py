@@ -1,4 +1,9 @@
-"""The inputs of steps and preconditions as typed values, which a plan stores as text."""
+"""Converts between the typed parameters of a step or precondition and the texts that a plan stores.
+
+A plan is written to the journal so that another process can resume it, and so its `inputs` are only strings. Each kind
+of step declares a subclass of `Inputs`. The planning code calls `stored`, and the code that runs the step calls `of`.
+For example, the fields `count=2, zones=("a", "b")` are stored as `{"count": "2", "zones": "a b"}`.
+"""
 
 from __future__ import annotations
 
@@ -19,34 +24,34 @@ class Inputs:
     """
 
     def stored(self) -> dict[str, str]:
-        """The inputs of a `Step` or a `Precondition`."""
+        """Return the fields as texts, for the `inputs` of a `Step` or a `Precondition`."""
         values = {field.name: getattr(self, field.name) for field in fields(self)}
-        return {name: _text(value) for name, value in values.items() if value is not None}
+        return {name: _to_text(value) for name, value in values.items() if value is not None}
 
     @classmethod
     def of(cls, stored: Mapping[str, str]) -> Self:
-        """The values of stored inputs; those without a field are ignored.
+        """Parse stored inputs; names for which the class has no field are ignored.
 
-        Raises:
-            Conflict: a value is missing or invalid.
+        Raises Conflict if a value is missing or invalid.
         """
         values: dict[str, Any] = {}
         types = get_type_hints(cls)
         for field in fields(cls):
             if field.name in stored:
-                values[field.name] = _value(types[field.name], field.name, stored[field.name])
+                values[field.name] = _parse_value(types[field.name], field.name, stored[field.name])
             elif field.default is MISSING:
-                raise _damaged(f"it has no {field.name}")
+                raise _unreadable_step_error(f"it has no {field.name}")
         return cls(**values)
 
 
-def _text(value: object) -> str:
+def _to_text(value: object) -> str:
     if isinstance(value, tuple):
         return " ".join(value)
     return str(value)
 
 
-def _value(kind: Any, name: str, text: str) -> object:  # noqa: ANN401 - an annotation
+def _parse_value(kind: Any, name: str, text: str) -> object:  # noqa: ANN401 - an annotation
+    """Parse a stored text as a value of the annotation `kind`; `name` is the field's, for the error."""
     if isinstance(kind, UnionType):
         (kind,) = (member for member in get_args(kind) if member is not NoneType)
     try:
@@ -54,8 +59,8 @@ def _value(kind: Any, name: str, text: str) -> object:  # noqa: ANN401 - an anno
             return tuple(text.split())
         return kind(text)
     except ValueError as error:
-        raise _damaged(f"its {name} is {text!r}") from error
+        raise _unreadable_step_error(f"its {name} is {text!r}") from error
 
 
-def _damaged(why: str) -> Conflict:
+def _unreadable_step_error(why: str) -> Conflict:
     return Conflict("a stored step cannot be read", why, "use the hsmctl that planned it, or abandon the operation")

@@ -1,20 +1,28 @@
-"""The names of the safety checks, which preconditions, options and plans share."""
+"""The names of the safety checks on a cluster's changes, and of the options that override two of them.
+
+A safety check is a precondition of a plan, such as "no last copy of a key is lost". The checks are implemented in
+several areas that may not import each other, so their names are here. The names are stored with each plan in the
+journal, and must not change.
+"""
 
 from __future__ import annotations
 
 from enum import StrEnum
 
 LAST_COPY_WAIVER = "--allow-last-copy"
+"""The option that allows deleting an HSM although it may have the only copy of a key or user."""
 UNCHECKED_WAIVER = "--allow-unequal"
+"""The option that allows deleting an HSM although the HSMs are not known to have the same keys."""
 
 AWAITS_COUNTS = "awaits_counts"
-"""The input of a check that waits for new counts; its value is the operator's reason for going on without them."""
+"""The name of an input that marks a check as waiting for new key counts. Its value is the operator's reason for going
+on without them, if any."""
 REASON_INPUTS = (AWAITS_COUNTS, "unchecked_reason")
-"""The inputs in which a check keeps the operator's reason for deleting an HSM whose keys cannot be checked then."""
+"""The inputs in which a check stores the operator's reason for going on if keys cannot be checked later."""
 
 
 class SafetyCheck(StrEnum):
-    """The safety checks; the value is the key of the precondition."""
+    """The safety checks. Each value is a `Precondition.key`, which selects the function that repeats the check."""
 
     SETTLED = "settled"
     HOLD = "hold"

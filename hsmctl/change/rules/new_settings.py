@@ -1,4 +1,11 @@
-"""The settings that describe what a plan creates, such as a cluster's new host or the place of a user's password."""
+"""Describes the change of hsmctl's own configuration that should follow a plan.
+
+For example, after a plan has created a user, the settings should say where its password is stored. The plan carries
+that as `NewSettings`. `change/saving.py` either adds a step that writes them, or shows the equivalent `config set`
+command.
+
+A *context* is a named set of settings, and a *section* is the part of it that applies to one cluster.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +18,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.settings.hints import SECTION_NAME, ClusterSection, config_set, config_unset
 
 SAVE_SETTINGS = "save-settings"
-"""The action of the step that writes them to the configuration."""
+"""The action of the step that writes new settings to the configuration file."""
 _INPUT = "settings"
 
 
@@ -20,13 +27,13 @@ class NewSettings:
     """Settings of one cluster, as `config set` takes them."""
 
     about: str
-    """What they record, in words that follow "save"."""
+    """What the settings record, in words that follow "save" in a message."""
     values: Mapping[str, str]
-    """By the keys of a cluster's section."""
+    """The new values as texts, by their keys within a cluster's section."""
     section: ClusterSection | None
-    """None for the context itself."""
+    """The cluster's section to change; None to change the context's own settings."""
     add: bool = False
-    """Whether lists are extended."""
+    """Whether values are appended to existing lists instead of replacing them."""
     removes: bool = False
     """Whether the section is removed instead; `about` then follows "remove"."""
 
@@ -37,19 +44,19 @@ class NewSettings:
 
     @property
     def action(self) -> str:
-        """What saving them does."""
+        """A phrase for what saving does, such as "save the new host in the context"."""
         if self.removes:
             return f"remove {self.about} from the context"
         return f"save {self.about} in the context"
 
     @property
     def dotted(self) -> Mapping[str, str]:
-        """The values by their keys in the context."""
+        """The values by their full keys in the context, such as `cluster.prod.clients`."""
         return self.section.settings(self.values) if self.section else self.values
 
     @property
     def like(self) -> str:
-        """The section that a new one starts as a copy of."""
+        """The name of the section that is copied if this one does not exist yet; empty for none."""
         return self.section.like if self.section else ""
 
     @property
@@ -61,21 +68,21 @@ class NewSettings:
 
     @property
     def advice(self) -> str:
-        """The warning for as long as they are not saved."""
+        """The warning, with the command, that is shown if the plan does not save the settings itself."""
         return f"to {self.action}: " + self.command
 
     def stored(self) -> dict[str, str]:
-        """The inputs of a step."""
+        """Return the settings as the `inputs` of a step."""
         return {_INPUT: json.dumps(asdict(self))}
 
     @classmethod
     def of(cls, inputs: Mapping[str, str]) -> Self | None:
-        """The settings among the inputs of a step."""
+        """Return the settings in the `inputs` of a step, or None if it has none."""
         return cls.from_record(json.loads(inputs.get(_INPUT, "null")))
 
     @classmethod
     def from_record(cls, record: Mapping[str, Any] | None) -> Self | None:
-        """The settings of a stored plan, if it has any."""
+        """Return the settings from their stored form; None for a plan that has none."""
         if record is None:
             return None
         section = record["section"] and ClusterSection(record["section"]["name"], record["section"]["like"])

@@ -1,7 +1,11 @@
-"""Operations: started plans, rebuilt from the journal, with the state of each step.
+"""Rebuilds operations, the plans that were started, from the records of the journal.
 
-The journal is the only record. An operation is open until its last step is done, until it fails before it has changed
-anything, or until an operator abandons it.
+No state of an operation is stored; it follows from replaying its records. `operation-started` has the whole plan.
+`step-started` makes a step uncertain, and `step-done` or `step-failed` gives its result, so after a crash between the
+two the step stays uncertain. `step-hindered` means that a check refused the step before it started.
+
+An operation is *open*, and can be resumed, until its last step is done, until it fails before it has changed anything,
+or until an operator abandons it.
 """
 
 from __future__ import annotations
@@ -19,6 +23,7 @@ from hsmctl.base.stored_commands import restore_advice
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Step, plan_from_record
 
 StepResults = Mapping[str, str]
+"""Values by name that steps have returned for later steps, such as the id of a new HSM."""
 
 
 class OperationFailed(Conflict):
@@ -49,7 +54,7 @@ class StepState(Scale):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepRecord:
-    """One step of an operation."""
+    """One step of an operation, with its state according to the journal."""
 
     number: int
     """Counts from 1."""
@@ -58,6 +63,7 @@ class StepRecord:
     before: StepResults = field(default_factory=dict)
     """What its runner stored at the start, to find out later whether the step happened."""
     found: StepResults = field(default_factory=dict)
+    """The step's results, once it is done."""
     error: str = ""
     """Why it last failed."""
 
@@ -69,7 +75,7 @@ class StepRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """A plan that was started."""
+    """A plan that was started, with the state of each of its steps."""
 
     operation_id: str
     plan: Plan
@@ -78,6 +84,7 @@ class Operation:
     started_at: datetime | None = None
     updated_at: datetime | None = None
     caller: str = ""
+    """The ARN of the AWS identity that started it; empty if the plan needs no AWS account."""
     os_user: str = ""
     reason: str = ""
     """Why it was abandoned."""
@@ -96,7 +103,7 @@ class Operation:
 
     @property
     def target(self) -> str:
-        """What it changes, such as a cluster; also a cluster that it created itself."""
+        """The cluster, host or token that it changes. Unlike the plan's target, it can be a cluster that it created."""
         return self.found.get("cluster_id", self.plan.target)
 
     @property
@@ -128,13 +135,13 @@ class Operation:
 
 
 def new_operation(operation_id: str, plan: Plan) -> Operation:
-    """A new operation with all steps planned."""
+    """Return an operation in which no step has started."""
     steps = tuple(StepRecord(number=number, step=step) for number, step in enumerate(plan.steps, 1))
     return Operation(operation_id=operation_id, plan=plan, steps=steps)
 
 
 def operations(records: Iterable[Mapping[str, Any]]) -> tuple[Operation, ...]:
-    """All operations in the journal's records, oldest first; unreadable plans are left out."""
+    """Replay journal records, and return their operations, oldest first. Unreadable plans are left out."""
     operations_by_id: dict[str, Operation] = {}
     for record in records:
         apply_record(operations_by_id, record)
@@ -147,19 +154,20 @@ def apply_record(operations_by_id: dict[str, Operation], record: Mapping[str, An
     if not isinstance(operation_id, str):
         return
     if record["kind"] == "operation-started":
-        _begin(operations_by_id, operation_id, record)
+        _add_operation(operations_by_id, operation_id, record)
     elif operation_id in operations_by_id:
-        # A garbled record is left out: its step then counts as uncertain and is looked for.
+        # A garbled record is left out: its step stays uncertain, and resuming checks whether it happened.
         with suppress(KeyError, TypeError, ValueError, OverflowError):
-            operations_by_id[operation_id] = _updated(operations_by_id[operation_id], record)
+            operations_by_id[operation_id] = _apply_to_operation(operations_by_id[operation_id], record)
 
 
-def _begin(operations_by_id: dict[str, Operation], operation_id: str, record: Mapping[str, Any]) -> None:
+def _add_operation(operations_by_id: dict[str, Operation], operation_id: str, record: Mapping[str, Any]) -> None:
+    """Add the operation of an `operation-started` record, unless its plan cannot be read."""
     try:
         operation = new_operation(operation_id, plan_from_record(restore_advice(record)["plan"]))
     except (KeyError, TypeError, ValueError, OverflowError):
         return
-    moment = _moment(record)
+    moment = _record_time(record)
     operations_by_id[operation_id] = replace(
         operation,
         started_at=moment,
@@ -170,9 +178,9 @@ def _begin(operations_by_id: dict[str, Operation], operation_id: str, record: Ma
     )
 
 
-def _updated(operation: Operation, record: Mapping[str, Any]) -> Operation:
-    """Apply one record to the operation; unknown kinds change nothing."""
-    operation = replace(operation, updated_at=_moment(record) or operation.updated_at)
+def _apply_to_operation(operation: Operation, record: Mapping[str, Any]) -> Operation:
+    """Return the operation after one more of its records. A record of an unknown kind only updates its time."""
+    operation = replace(operation, updated_at=_record_time(record) or operation.updated_at)
     kind = record["kind"]
     machine = str(record.get("machine", ""))
     if kind == "operation-resumed":
@@ -190,29 +198,29 @@ def _updated(operation: Operation, record: Mapping[str, Any]) -> Operation:
     return operation
 
 
-def _moment(record: Mapping[str, Any]) -> datetime | None:
+def _record_time(record: Mapping[str, Any]) -> datetime | None:
     if isinstance(record.get("at"), str):
         return datetime.fromisoformat(record["at"])
     return None
 
 
-def _started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
+def _mark_started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     before = dict(record.get("before", {}))
     return replace(step, state=StepState.UNCERTAIN, before=before, error="")
 
 
-def _done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
+def _mark_done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     return replace(
         step, state=StepState.DONE, found={name: str(value) for name, value in dict(record["found"]).items()}, error=""
     )
 
 
-def _failed(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
+def _mark_failed(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     state = StepState.FAILED if record.get("certain") else StepState.UNCERTAIN
     return replace(step, state=state, error=str(record["error"]))
 
 
-def _not_started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
+def _note_refusal(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     # This attempt never started, so the state that an earlier attempt left stays.
     return replace(step, error=str(record["error"]))
 
@@ -223,8 +231,8 @@ _FINAL_STATES: Mapping[str, OperationState] = {
     "operation-abandoned": OperationState.ABANDONED,
 }
 _STEP_UPDATES: Mapping[str, Callable[[StepRecord, Mapping[str, Any]], StepRecord]] = {
-    "step-started": _started,
-    "step-done": _done,
-    "step-failed": _failed,
-    "step-hindered": _not_started,
+    "step-started": _mark_started,
+    "step-done": _mark_done,
+    "step-failed": _mark_failed,
+    "step-hindered": _note_refusal,
 }

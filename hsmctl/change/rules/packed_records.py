@@ -1,6 +1,8 @@
-"""The records that stay true however old they are, such as when a key was made.
+"""Keeps, in compressed form, the journal records that never go out of date, such as when a key was generated.
 
-A summary carries them compressed, so that only the commands that ask for them pay for reading them.
+The journal's *summary* is the small part of it that most commands read. It drops old operations, but must keep every
+record of the `LASTING_KINDS`, and there can be thousands. They are compressed in blocks, so that only a command that
+asks for them pays for parsing them.
 """
 
 from __future__ import annotations
@@ -26,11 +28,12 @@ _LEFT_OUT = ("previous", "pid")
 
 @dataclass(frozen=True, slots=True)
 class PackedRecords:
-    """Records in their order."""
+    """An immutable list of records, of which all but the newest are compressed."""
 
     blocks: tuple[str, ...] = ()
     """Lists of older records, each as JSON with zlib and Base64."""
     newest: tuple[Mapping[str, Any], ...] = ()
+    """The records after the last block; they are compressed once they fill a block."""
 
     def with_record(self, record: Mapping[str, Any]) -> PackedRecords:
         """Return these records and one more."""

@@ -59,6 +59,7 @@ class Step:
     action: str
     """Its kind; each area has an enum of its own. One of a newer version can be listed, but not run."""
     says: str
+    """What the step does, in words for the operator."""
     effect: Effect = Effect.CHANGE
     inputs: Mapping[str, str] = field(default_factory=dict)
     """Values known when planning; the results of earlier steps are added."""
@@ -69,10 +70,11 @@ class Step:
     usual: timedelta | None = None
     """How long it usually takes."""
     preconditions: tuple[Precondition, ...] = ()
-    """What must hold when this step starts."""
+    """The checks that must pass when this step starts, in addition to the plan's."""
     group: str = ""
-    """For a step about one of many keys: what it does, without the key's name. A summary lists each group once."""
+    """For a step about one of many keys: what it does, without the key's name. Long plans show each group once."""
     key_label: str = ""
+    """The label of the key, for a step that has a `group`."""
     undo_days: int = 0
     """For a step that destroys: the days after which it cannot be undone, if that is not at once."""
     undone_by: str = ""
@@ -102,9 +104,9 @@ class Plan:
     confirmed_by: str = ""
     """A name that confirms it, instead of the end of the target's id; such a plan is always confirmed."""
     meanings: Mapping[str, str] = field(default_factory=dict)
-    """What the names that its steps use meant when it was started, such as the address of `client web1`."""
+    """What each name that its steps use referred to at the start, such as the address of `client web1`."""
     settings: NewSettings | None = None
-    """What the context should say once the plan has run; see `change/saving.py`."""
+    """The change of hsmctl's configuration that should follow the plan; see `change/saving.py`."""
 
     @property
     def target(self) -> str:
@@ -119,13 +121,18 @@ class Plan:
     @property
     def unmet(self) -> tuple[Precondition, ...]:
         """Return the preconditions that were not met when the plan was made."""
-        of_steps = (precondition for step in self.steps for precondition in step.preconditions)
-        return tuple(precondition for precondition in (*self.preconditions, *of_steps) if not precondition.met)
+        step_preconditions = (precondition for step in self.steps for precondition in step.preconditions)
+        return tuple(
+            precondition for precondition in (*self.preconditions, *step_preconditions) if not precondition.met
+        )
 
     def waiving(self, reasons: Mapping[str, str]) -> Plan:
-        """Waive the plan's unmet preconditions; `reasons` holds a reason by option, such as --allow-outage.
+        """Return the plan with those unmet preconditions waived for which the operator has given a reason.
 
-        A reason that accepts unequal or lost keys also reaches the checks that are repeated before each deletion.
+        A reason that accepts unequal or lost keys is also passed to the checks that are repeated before each deletion.
+
+        Args:
+            reasons: The operator's reason by option, such as `--allow-outage`.
         """
         unchecked_reason = reasons.get(UNCHECKED_WAIVER) or reasons.get(LAST_COPY_WAIVER, "")
 
@@ -142,7 +149,11 @@ class Plan:
 
     @property
     def confirming_ids(self) -> tuple[str, ...]:
-        """Return the ids whose ends confirm it too: that of the one HSM that it deletes, and that of its cluster."""
+        """Other ids whose last characters confirm the plan too.
+
+        Only a plan whose destructive steps all delete HSMs has any: the cluster's id and, if it deletes just one HSM,
+        that HSM's.
+        """
         hsm_ids = {step.inputs.get("hsm", "") for step in self.steps if step.effect is Effect.DESTROY}
         if self.confirmed_by or not hsm_ids or "" in hsm_ids:
             return ()
@@ -157,12 +168,16 @@ class Plan:
 
 
 def confirms(typed: str, expected: str, ids: Iterable[str] = ()) -> bool:
-    """Return whether a text is the expected one, or the end of one of these ids or names, or more of it."""
+    """Return whether what the operator typed confirms a plan.
+
+    It must be `expected`, or the end of one of `ids` with at least `CONFIRMED_BY` characters. For `hsm-abcdefgh`,
+    `cdefgh` and `abcdefgh` confirm, but `fgh` does not.
+    """
     return typed == expected or any(name.endswith(typed) and typed.endswith(name[-CONFIRMED_BY:]) for name in ids)
 
 
 def finality(undo_days: int, undone_by: str | None) -> str:
-    """Say whether and how a step that destroys can be undone."""
+    """Return words that say whether and how a destructive step can be undone; see the fields of `Step`."""
     if undone_by:
         return f"can be undone only with {undone_by}"
     if undo_days:
@@ -171,7 +186,7 @@ def finality(undo_days: int, undone_by: str | None) -> str:
 
 
 def confirmation_reason(steps: Iterable[Step]) -> str:
-    """Say why steps must be confirmed, by the one that is hardest to undo. At least one of them destroys."""
+    """Return why steps must be confirmed, judged by the hardest to undo. At least one must be destructive."""
     destroying = (step for step in steps if step.effect is Effect.DESTROY)
     hardest = min(destroying, key=lambda step: (bool(step.undone_by), step.undo_days))
     return f"it {finality(hardest.undo_days, hardest.undone_by)}"
@@ -193,15 +208,15 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
         **required_fields,
         **later_fields,
         made_at=datetime.fromisoformat(record["made_at"]),
-        steps=tuple(map(_step_of, record["steps"])),
-        preconditions=tuple(map(_precondition_of, record["preconditions"])),
+        steps=tuple(map(_parse_step, record["steps"])),
+        preconditions=tuple(map(_parse_precondition, record["preconditions"])),
         warnings=tuple(record.get("warnings", ())),
         meanings={name: str(meaning) for name, meaning in dict(record.get("meanings", {})).items()},
         settings=NewSettings.from_record(record.get("settings")),
     )
 
 
-def _step_of(record: Mapping[str, Any]) -> Step:
+def _parse_step(record: Mapping[str, Any]) -> Step:
     usual = None
     if record["usual"] is not None:
         usual = timedelta(seconds=record["usual"])
@@ -213,7 +228,7 @@ def _step_of(record: Mapping[str, Any]) -> Step:
         states=frozenset(map(ClusterState, record["states"])),
         permissions=tuple(record["permissions"]),
         usual=usual,
-        preconditions=tuple(map(_precondition_of, record.get("preconditions", ()))),
+        preconditions=tuple(map(_parse_precondition, record.get("preconditions", ()))),
         group=str(record.get("group", "")),
         key_label=str(record.get("key_label", "")),
         undo_days=int(record.get("undo_days", 0)),
@@ -221,7 +236,7 @@ def _step_of(record: Mapping[str, Any]) -> Step:
     )
 
 
-def _precondition_of(record: Mapping[str, Any]) -> Precondition:
+def _parse_precondition(record: Mapping[str, Any]) -> Precondition:
     fields = dict(record)
     if "way_out" in fields:  # the stored name of `fix`
         fields["fix"] = fields.pop("way_out")

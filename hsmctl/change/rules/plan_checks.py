@@ -1,4 +1,8 @@
-"""The checks of a plan as people read them: what needs a decision, what was left open, and how many have passed."""
+"""Sorts the safety checks (preconditions) of a plan for display before the operator confirms it.
+
+A plan can have dozens of checks, many of them repeated for each step. The operator should read those that failed or
+were incomplete, and needs only the number of those that passed. Nothing here affects whether the plan may run.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,8 @@ from dataclasses import dataclass
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition
 
-_OF_COUNTS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
+_COUNT_CHECKS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
+"""The checks that compare only the number of keys on each HSM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -15,29 +20,35 @@ class FoldedChecks:
     """Each check of a plan once, in the group that says how much attention it needs."""
 
     for_decision: tuple[Precondition, ...]
-    """Those that failed or were waived, and fingerprints to compare."""
+    """The checks that failed or were waived, and those with a fingerprint that the operator must compare."""
     partial: tuple[Precondition, ...]
-    """Those that were made only in part in this run."""
+    """The checks that let the plan go on, although they were made only in part this time."""
     limits: tuple[str, ...]
-    """What no run can check with these settings, in sentences."""
+    """Sentences about what can never be checked with these settings."""
     passed: tuple[Precondition, ...]
 
 
 def fold_checks(plan: Plan) -> FoldedChecks:
-    """Sort the checks. The limits of counts are left to the check for a last copy, which names the users."""
-    of_steps = (check for step in plan.steps for check in step.preconditions)
-    checks = list({(check.what, check.why, check.holds): check for check in (*plan.preconditions, *of_steps)}.values())
-    holding = [check for check in checks if check.holds and not check.fingerprint]
-    partial = [check for check in holding if check.is_partial and not check.limit]
+    """Sort a plan's checks into groups, without duplicates.
+
+    If the plan checks for a last copy of a key, incomplete comparisons of key counts are left out. That check reports
+    the same gap, and names the users whose keys were not listed.
+    """
+    step_checks = (check for step in plan.steps for check in step.preconditions)
+    checks = list(
+        {(check.what, check.why, check.holds): check for check in (*plan.preconditions, *step_checks)}.values()
+    )
+    passing = [check for check in checks if check.holds and not check.fingerprint]
+    partial = [check for check in passing if check.is_partial and not check.limit]
     if any(check.key == SafetyCheck.LAST_COPY for check in checks):
-        partial = [check for check in partial if check.key not in _OF_COUNTS]
-    limits = [check.limit for check in holding if check.limit]
-    counts = [check for check in checks if check.key in _OF_COUNTS]
-    if limits and counts and all(check.holds for check in counts):
+        partial = [check for check in partial if check.key not in _COUNT_CHECKS]
+    limits = [check.limit for check in passing if check.limit]
+    count_checks = [check for check in checks if check.key in _COUNT_CHECKS]
+    if limits and count_checks and all(check.holds for check in count_checks):
         limits = [f"{limit} The counts agree." for limit in limits]
     return FoldedChecks(
-        for_decision=tuple(sorted((check for check in checks if check not in holding), key=lambda check: check.met)),
+        for_decision=tuple(sorted((check for check in checks if check not in passing), key=lambda check: check.met)),
         partial=tuple(partial),
         limits=tuple(dict.fromkeys(limits)),
-        passed=tuple(check for check in holding if not check.is_partial),
+        passed=tuple(check for check in passing if not check.is_partial),
     )

@@ -1,4 +1,9 @@
-"""The steps of a plan as people count them: a request and the wait for its result are one row."""
+"""Groups the steps of a plan into the rows that the operator sees.
+
+A request to AWS and the wait for its result are separate steps, so that an interrupted plan can resume with the wait.
+To a person they are one action. So the steps "create A, create B, wait for A, wait for B" are shown as two rows, with
+the step numbers (1, 3) and (2, 4). The journal and JSON keep the steps' own numbers.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +22,17 @@ _WAITS_FOR_PREVIOUS = ("wait-cluster", "wait-copy", "wait-deleted", "wait-gone",
 
 @dataclass(frozen=True, slots=True)
 class PlanRow:
-    """Holds one row of a plan as it is shown."""
+    """One displayed row of a plan; `number` counts rows from 1."""
 
     number: int
     step: Step
-    """Its first step, with the usual time of all."""
+    """The row's first step, with the usual duration and the preconditions of all its steps."""
     step_numbers: tuple[int, ...]
-    """Its steps, as the journal and JSON number them."""
+    """The numbers of its steps, as the journal and JSON have them."""
 
 
 def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
-    """Join each wait with its request. Several HSMs can be requested before the first is awaited."""
+    """Return the rows for a plan's steps. The wait for an HSM is matched with its request by the input `name`."""
     rows: list[PlanRow] = []
     requested_hsms: dict[str | None, int] = {}
     follows_change = False
@@ -48,7 +53,7 @@ def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
 
 
 def row_state(states: Sequence[StepState]) -> StepState:
-    """Combine the states of a row's steps; the result of a request is not known before its wait has ended."""
+    """Return a row's state from those of its steps. It is uncertain if the request is done, but not its wait."""
     if states[0] is not StepState.DONE:
         return states[0]
     open_state = next((state for state in states if state is not StepState.DONE), StepState.DONE)

@@ -1,4 +1,9 @@
-"""A plan for many keys as people read it: steps and checks of one kind stand once, with their count."""
+"""Shortens a plan about many keys for display, by merging steps and checks of the same kind.
+
+A plan that deletes 500 keys has 500 steps. Each has the same `group`, a description without the key's name, so they are
+shown as one line with their number and the first few labels. Checks are merged only if they also have the same result,
+so a failure is never hidden among passes.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +16,7 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 _MOST_LISTED = 10
 """Up to this many steps about single keys are listed one by one."""
 _MOST_NAMED = 5
+"""The most labels that a merged line names."""
 
 
 def is_summarized(plan: Plan) -> bool:
@@ -32,12 +38,12 @@ def summarize_plan(plan: Plan) -> Plan:
         )
     return replace(
         plan,
-        steps=tuple(map(_one_step, steps_by_group.values())),
-        preconditions=tuple(map(_one_check, checks_by_group.values())),
+        steps=tuple(map(_merge_steps, steps_by_group.values())),
+        preconditions=tuple(map(_merge_checks, checks_by_group.values())),
     )
 
 
-def _one_step(steps: Sequence[Step]) -> Step:
+def _merge_steps(steps: Sequence[Step]) -> Step:
     first = steps[0]
     if len(steps) == 1:
         return first
@@ -45,7 +51,8 @@ def _one_step(steps: Sequence[Step]) -> Step:
     return replace(first, says=says, preconditions=tuple(check for step in steps for check in step.preconditions))
 
 
-def _one_check(checks: Sequence[Precondition]) -> Precondition:
+def _merge_checks(checks: Sequence[Precondition]) -> Precondition:
+    """Merge checks with the same result. If their fixes differ, that of the first is shown with its key's label."""
     first = checks[0]
     if len(checks) == 1:
         return first

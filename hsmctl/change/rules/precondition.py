@@ -1,4 +1,12 @@
-"""What must be true before a plan or one of its steps starts."""
+"""Defines a precondition, or safety check: something that must be true before a plan or one of its steps starts.
+
+A `Precondition` is data, with the result of checking it, and is stored with the plan in the journal. It is first
+evaluated when the plan is made. If it has a `key`, the *reader* of that name, a function in the area's playbook,
+evaluates it again before each step.
+
+The operator can *waive* some failed checks with an option and a reason, as in `--allow-outage REASON`. Such a check is
+`met`, although it does not `hold`.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +18,9 @@ from hsmctl.base.evidence import Grade
 from hsmctl.change.rules.interlock import REASON_INPUTS
 
 WAITS_FOR = "waits_for"
-"""The input of a check whose reader can take minutes; its value says what it waits for."""
+"""The name of an input that marks a check which can take minutes; its value says what it waits for."""
 LIMIT = "limit"
-"""The input of a check that is made only in part in every run; its value says in a sentence what is left out."""
+"""The name of an input that marks a check which is always incomplete; its value says what is left out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,8 +31,9 @@ class Precondition:
     """The requirement, as a sentence that should be true."""
     holds: bool
     unknown: bool = False
-    """Whether the check failed or was made only in part. If it `holds` too, that does not refuse the plan."""
+    """Whether the check could not be made, or only in part. If `holds` is true too, the plan may go on."""
     grade: Grade = Grade.REPORTED
+    """How the result is known: proved, reported or inferred."""
     why: str = ""
     """What the check found."""
     fix: str = field(default="", metadata={"stored as": "way_out"})
@@ -40,8 +49,9 @@ class Precondition:
     problem: str = ""
     """What is wrong if it does not hold, as a sentence for the error."""
     group: str = ""
-    """For a check of one of many keys: its result, without the key's name. A summary lists each group once."""
+    """For a check of one of many keys: its result, without the key's name. Long plans show each group once."""
     key_label: str = ""
+    """The label of the key, for a check that has a `group`."""
 
     @classmethod
     def to_compare(cls, what: str, sha256: str) -> Precondition:
@@ -85,7 +95,10 @@ class Precondition:
             raise Conflict(self.refusal, self.why, self.fix)
 
     def accepting_unchecked_keys(self, reason: str) -> Precondition:
-        """Let the precondition's reader go on for this reason if it cannot check the keys before a deletion."""
+        """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.
+
+        Only a check that has one of the `REASON_INPUTS` changes, and a reason that it already has stays.
+        """
         reasons = {name: self.inputs[name] or reason for name in REASON_INPUTS if name in self.inputs}
         return replace(self, inputs={**self.inputs, **reasons})
 

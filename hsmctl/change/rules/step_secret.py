@@ -1,4 +1,9 @@
-"""A password or passphrase that a step needs, so that it can be asked for before the operation starts."""
+"""Declares a password or passphrase that a step of a plan will need.
+
+On the command line a step prompts when it needs a secret. The terminal UI asks before the operation starts instead. So
+a step's runner lists its secrets as `StepSecret`, and `app/plan_secrets.py` uses them to ask for each secret and test
+it in advance.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +16,8 @@ class StepSecret:
     """How a step gets one secret. Neither function changes anything."""
 
     read: Callable[[], object]
-    """Gets it as the step does, with one prompt at most; raises an error if it is unusable."""
+    """Gets the secret as the step would, with at most one prompt; raises an error if it is unusable."""
     test: Callable[[], object] = lambda: None
     """Logs in with it once; raises an error if that fails. It is called only for a secret that was typed."""
     is_new: bool = False
-    """Whether nothing can tell that it was mistyped, so that it is typed twice."""
+    """Whether the secret is being set. No login can then reveal a typing error, so it is asked for twice."""

@@ -1,8 +1,12 @@
-"""The summary of a journal: what commands still need of it, however long it has become.
+"""Computes the summary of a journal: the small part that commands still need, however long the journal grows.
 
-It has every open operation, and of the closed ones the newest for each question that commands ask, such as which HSMs
-were ordered for a cluster. So a rule gives the same answer for the summary as for the whole journal. To ask a new
-question, add it to `_topics`, `_add_single` or `LASTING_KINDS`, and raise `FORMAT`, which renews stored summaries.
+The journal records every operation (a plan that was started), and reading years of it would slow every command. The
+summary has all open operations. Of the closed ones it has only the newest for each *topic*: a question that some
+command asks, such as "when was this user's password last set?". After three password changes, only the third is kept.
+So a rule gives the same answer for the summary as for the whole journal.
+
+The package `state` feeds the records to a `Summarizer` and caches its state. To ask a new question, add it to
+`_topics`, `_add_standalone_record` or `LASTING_KINDS`, and raise `FORMAT`, which renews stored summaries.
 """
 
 from __future__ import annotations
@@ -22,20 +26,22 @@ Record = Mapping[str, Any]
 PASSWORD_ACTIONS = ("create-user", "change-password", "remove-mfa")
 """The steps that set a password, as the journal names them."""
 _DRILL_NOUN = "recovery"
+"""The noun of the plans of restore tests, which the code calls drills."""
 _DRILL_FIELDS = ("cluster_id", "backup_id", "backup_at", "at", "verdict", "says")
 _MOST_ORDERS = 32
-"""More than the HSMs that a cluster can have, so that a repair which replaces each of them is known to its end."""
+"""The HSM creations kept for a cluster: more than it can have HSMs, to cover a repair that replaces all."""
 _MOST_MTLS_CHANGES = 100
 _MOST_RECENT = 10
 _MOST_RECENT_STEPS = 50
 """A longer operation, such as the deletion of many keys, is not kept merely because it is recent."""
 _DAY_SLACK = timedelta(days=1)
-"""A record's day is that of its own time zone, and a result can follow its announcement after midnight."""
+"""How much earlier the reading of a period begins. A record's day is that of its own time zone, and a result can follow
+its announcement after midnight."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Summary:
-    """What a journal says about the present."""
+    """The part of a journal that commands still need."""
 
     operations: tuple[Operation, ...]
     """The open operations and the closed ones that still matter, oldest first."""
@@ -48,6 +54,7 @@ class Summary:
     record_count: int
     """How many records the whole journal has."""
     lasting: PackedRecords
+    """The records that never go out of date; `records_of` reads them."""
 
     def records_of(self, *kinds: str) -> Iterator[Record]:
         """Return all records of these kinds, oldest first; each must be one of `LASTING_KINDS`."""
@@ -57,7 +64,7 @@ class Summary:
 
 
 class _Topic(NamedTuple):
-    """A question that the newest closed operations of some kind answer."""
+    """A question that the newest closed operations of some kind answer. `target` is empty for a global one."""
 
     target: str
     name: str
@@ -66,9 +73,10 @@ class _Topic(NamedTuple):
 
 
 class Summarizer:
-    """Makes a summary of records that are added in order.
+    """Builds a summary from records that are added in order.
 
-    A position says where a record is in its journal, so that the records of a period can be read without the others.
+    A *position* says where a record is in its journal: a byte offset in the local file, or the number of an entry in a
+    team's bucket. One is kept for each day, so that the records of a period can be read without the older ones.
     """
 
     def __init__(self) -> None:
@@ -84,7 +92,7 @@ class Summarizer:
         self._lasting = PackedRecords()
 
     def add(self, position: int, record: Record) -> None:
-        """Take in the next record. One that is garbled counts for as much as can be read of it."""
+        """Add the next record. Of a garbled record, as much is used as can be read."""
         self._record_count += 1
         operation_id = record.get("operation")
         day = str(datetime.fromisoformat(record["at"]).date())
@@ -94,7 +102,7 @@ class Summarizer:
             if isinstance(operation_id, str):
                 self._add_to_operation(operation_id, position, record)
             else:
-                self._add_single(record)
+                self._add_standalone_record(record)
 
     def summary(self) -> Summary:
         """Return the summary of the records so far."""
@@ -108,7 +116,7 @@ class Summarizer:
         )
 
     def summary_with(self, records: Collection[Record]) -> Summary:
-        """Return the summary as if these records followed, which have no position yet."""
+        """Return the summary as if these records, which are not in the journal yet, had been added too."""
         if not records:
             return self.summary()
         extended = Summarizer.restore(self.stored())
@@ -121,7 +129,10 @@ class Summarizer:
         return [record for records in self._records_by_operation.values() for record in records]
 
     def first_position(self, since: datetime) -> int | None:
-        """Return where the records since a time and their operations begin; None if there are none."""
+        """Return the position from which to read the records since a time, or None if there are none.
+
+        It includes the earlier records of operations that continued into that period.
+        """
         first_day = str(max(since.date(), date.min + _DAY_SLACK) - _DAY_SLACK)
         return min((position for day, position in self._positions_by_day.items() if day >= first_day), default=None)
 
@@ -157,17 +168,17 @@ class Summarizer:
         return summarizer
 
     def _add_to_operation(self, operation_id: str, position: int, record: Record) -> None:
-        before = self._operations.get(operation_id)
+        previous_state = self._operations.get(operation_id)
         apply_record(self._operations, record)
         operation = self._operations.get(operation_id)
         if operation is None:
             return
         self._records_by_operation.setdefault(operation_id, []).append(record)
-        if before is None:
+        if previous_state is None:
             self._start_positions[operation_id] = position
             self._add_addresses(operation)
-        elif before.state is OperationState.OPEN and operation.state is not OperationState.OPEN:
-            self._close(operation)
+        elif previous_state.state is OperationState.OPEN and operation.state is not OperationState.OPEN:
+            self._retain_by_topic(operation)
 
     def _add_addresses(self, operation: Operation) -> None:
         """Note the addresses in a plan. Earlier versions stored only the IPv4 address of a deleted HSM."""
@@ -181,7 +192,7 @@ class Summarizer:
                 self._addresses.pop((operation.plan.cluster_id, address), None)
                 self._addresses[operation.plan.cluster_id, address] = None
 
-    def _close(self, operation: Operation) -> None:
+    def _retain_by_topic(self, operation: Operation) -> None:
         """Keep an operation for its topics, and drop those that no topic needs any more."""
         unneeded_ids = {operation.operation_id}
         for topic in _topics(operation):
@@ -199,7 +210,7 @@ class Summarizer:
                 del self._start_positions[operation_id]
 
     def _end_topics(self, operation: Operation) -> Iterator[str]:
-        """Forget the topics of a user or cluster that the operation has deleted; yields the ids that they had."""
+        """Forget the topics of a user or cluster that the operation has deleted, and yield their operations' ids."""
         ids_by_name = self._kept_ids.get(operation.target, {})
         for step in (record.step for record in operation.steps if record.state is StepState.DONE):
             if step.action == "delete-user":
@@ -208,8 +219,8 @@ class Summarizer:
                 for ids in self._kept_ids.pop(operation.target, {}).values():
                     yield from ids
 
-    def _add_single(self, record: Record) -> None:
-        """Take in a record that belongs to no operation."""
+    def _add_standalone_record(self, record: Record) -> None:
+        """Add a record that belongs to no operation. A *canary* is a test key, kept until it is known to be deleted."""
         if record["kind"] in LASTING_KINDS:
             self._lasting = self._lasting.with_record(record)
         match record["kind"]:

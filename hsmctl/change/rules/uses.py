@@ -1,4 +1,9 @@
-"""What a step uses by a name whose meaning depends on where hsmctl runs: files, client hosts, tokens, settings."""
+"""Lets a step declare the names it uses that can mean something else in another process.
+
+An interrupted operation may be resumed in another folder, with other settings or on a colleague's machine. There,
+`ca.pem` can be another file and `web1` another host. So each step lists its files, hosts, tokens and settings as
+`Uses`, and `change/surroundings.py` refuses to resume if one of them has changed its meaning.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +13,8 @@ from pathlib import Path
 
 from hsmctl.base.errors import UsageError
 
-_OF_A_PROCESS = ("/dev/fd/", "/dev/stdin", "/proc/self/")
+_PER_PROCESS_PREFIXES = ("/dev/fd/", "/dev/stdin", "/proc/self/")
+"""The prefixes of absolute paths that mean another file in each process."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,10 +34,9 @@ class Uses:
 
 
 def absolute(path: str | os.PathLike[str]) -> str:
-    """The path as a plan stores it: absolute, with `~` expanded. An empty path stays empty.
+    """Return a path as a plan stores it: absolute, with `~` expanded. An empty path stays empty.
 
-    Raises:
-        UsageError: it is relative, and the current folder was deleted.
+    Raises UsageError if it is relative and the current folder was deleted.
     """
     text = os.path.expanduser(path)  # noqa: PTH111 - Path.expanduser fails for a file that is named ~x
     try:
@@ -41,5 +46,5 @@ def absolute(path: str | os.PathLike[str]) -> str:
 
 
 def is_lasting(path: str) -> bool:
-    """Whether a path means the same file in another process of this machine."""
-    return path.startswith("/") and not path.startswith(_OF_A_PROCESS)
+    """Return whether a path means the same file in another process of this machine."""
+    return path.startswith("/") and not path.startswith(_PER_PROCESS_PREFIXES)

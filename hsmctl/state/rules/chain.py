@@ -192,6 +192,7 @@ class Chain:
             yield number, f"entry {number} cannot be read"
 
     def _continues_its_machine(self, entry: SharedEntry) -> bool:
+        """Return whether `previous` fits the machine's last entry; also True if the summary lacks that machine."""
         is_left_out = entry.machine not in self.machines and not self.has_all_machines
         return is_left_out or entry.previous == self._machine_chain(entry.machine).sha256
 

@@ -1,13 +1,10 @@
 """Defines what hsmctl remembers of a cluster between commands.
 
 Whenever a command reads something of a cluster (a sync check, `user list`, a connection test), its service stores one
-`Observation`. An observation has three parts:
-
-- `scope`: what the command saw completely. Each `Subject` is one part of the cluster, such as one user's keys.
-
-- `findings`: what was wrong. The same problem has the same `problem_id` in every observation.
-
-- `sightings`: what became of keys and users that earlier observations had reported.
+`Observation`, which has three parts. Its `scope` is what the command saw completely; each `Subject` in it is one part
+of the cluster, such as the keys of one crypto user. Its `findings` are what was wrong; the same problem has the same
+`problem_id` in every observation. Its `sightings` say what became of keys and users that earlier observations had
+reported.
 
 For example, a check on Monday finds that the key `orders` of the user `billing` is missing on one HSM. A check on
 Tuesday cannot log in as `billing`: those keys are not in its scope, so the problem stays open. A check on Wednesday
@@ -153,7 +150,7 @@ class Finding:
 
     @property
     def can_be_lost(self) -> bool:
-        """Return whether it is about one key or user, so that not finding it again is no proof of a repair."""
+        """Whether it is about one key or user. If that is not found again, it may be lost rather than fixed."""
         return self.key is not None or (self.subject.topic is Topic.USERS and bool(self.name))
 
 

@@ -1,21 +1,17 @@
-"""Derives a cluster's unresolved problems from its stored observations, for `status`, metrics, the UI and the guards.
+"""Derives a cluster's unresolved problems from its stored observations, for `status`, the UI and safety checks.
 
 An *observation* has what one command saw completely (its scope), what was wrong (findings), and what became of keys and
-users that were reported earlier (sightings). The observations are replayed in order, by these rules:
+users that were reported earlier (sightings). The observations are replayed in order.
 
-- Only a later observation that could have seen a problem closes it. A scope has only the subjects that were seen on
-every HSM, so what was not compared never counts as equal.
+Only a later observation that could have seen a problem closes it. A scope has only the subjects that were seen on every
+HSM, so what was not compared never counts as equal. Closing also needs evidence: the thing was seen in order or
+deleted, its owner or cluster is gone, or an operator dismissed the problem.
 
-- Closing needs evidence: the thing was seen in order or deleted, its owner or cluster is gone, or an operator dismissed
-the problem.
+A reported key or user that vanishes without such evidence is lost; until the audit logs were read, that is unknown. For
+example, a key is on one HSM only, and that HSM is replaced. All HSMs now agree, but the key is gone.
 
-- A reported key or user that vanishes without such evidence is lost; until the audit logs were read, that is unknown.
-For example, a key is on one HSM only, and that HSM is replaced. All HSMs now agree, but the key is gone.
-
-- Age makes a problem unknown, never OK.
-
-- A guess from cluster-wide reports never overrules a *reading* of each HSM, but a reading says nothing about HSMs that
-were added later.
+Age makes a problem unknown, never OK. A guess from cluster-wide reports never overrules a *reading* of each HSM, but a
+reading says nothing about HSMs that were added later.
 """
 
 from __future__ import annotations
