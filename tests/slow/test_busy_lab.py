@@ -7,6 +7,7 @@ import logging
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import boto3
 import pytest
@@ -42,7 +43,9 @@ def named_as_certain(findings) -> set[str]:
 
 
 def follow(step: dict, codes=(0,)):
-    return hsmctl(step["command"].removeprefix("hsmctl "), codes, operator=Operator({}, confirms=True))
+    """Run a step as printed. Where it asks for the password of batch_cu, give the lab's file."""
+    line = step["command"].replace("secretsmanager:NAME", f"file:{Path('lab/secrets/batch_cu').absolute()}")
+    return hsmctl(line.removeprefix("hsmctl "), codes, operator=Operator({}, confirms=True))
 
 
 def check_without_alarm(seconds: float) -> int:

@@ -330,8 +330,6 @@ def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[Ob
         fix = ADD_CRYPTO_USER
         if evidence.as_user or evidence.failed_logins or EvidenceLevel.HOST in evidence.failures:
             fix = "correct what keeps the crypto user from reading it: hsmctl help troubleshooting"
-        elif EvidenceLevel.HOST in evidence.failures:
-            fix = "a client host must reach the cluster first: hsmctl help client-hosts"
         yield unknown(f"only a crypto user can read it: {why}", fix=fix)
 
 
