@@ -1,4 +1,9 @@
-"""Reads the status of many clusters again and again with few requests. The findings are those of `status`."""
+"""Reads the status of batches of clusters for the Prometheus exporter, with few requests to AWS.
+
+A `RegionCollector` calls its `BatchReader` at every interval, for the clusters that Prometheus probes. The findings are
+those of `hsmctl status`. What rarely changes, the caller's account and each cluster's backups, is cached for ten
+minutes.
+"""
 
 from __future__ import annotations
 
@@ -15,18 +20,18 @@ from hsmctl.status.status import StatusChecks, StatusOptions
 T = TypeVar("T")
 
 SLOW_SECONDS = 600.0
-"""How long the account and a cluster's backups are remembered; CloudHSM makes one backup a day."""
+"""How long the account and a cluster's backups are cached; CloudHSM makes about one backup a day."""
 
 
 class _CachedBackups(NamedTuple):
     until: float
     cluster: Cluster
-    """As it was then. Activating it, or adding or removing an HSM, makes a backup."""
+    """The cluster when its backups were listed. Activating it, or adding or removing an HSM, makes a backup."""
     backups: Sequence[Backup]
 
 
 class BatchReader:
-    """One region of a context."""
+    """Reads the clusters of one region of a context."""
 
     def __init__(self, connection: Connection, options: StatusOptions) -> None:
         self._connection = connection
@@ -38,15 +43,15 @@ class BatchReader:
         """Empty until AWS has named it."""
 
     def cluster_ids(self) -> list[str]:
-        """The ids of the context's clusters in this region."""
-        clusters = self._in_time(lambda: self._clusters(self._connection.context.clusters))
+        """Return the ids of the context's clusters in this region."""
+        clusters = self._read_with_timeout(lambda: self._describe_clusters(self._connection.context.clusters))
         return sorted(cluster.cluster_id for cluster in clusters)
 
     def read(self, ids: Sequence[str]) -> dict[str, ClusterStatus]:
-        """The status of those of the clusters that exist and belong to the context."""
+        """Return the status, by id, of those of the clusters that exist and belong to the context."""
         now = self._clock.monotonic()
         self._backups = {name: cached for name, cached in self._backups.copy().items() if cached.until > now}
-        clusters = self._in_time(lambda: self._clusters(ids))
+        clusters = self._read_with_timeout(lambda: self._describe_clusters(ids))
         deadline = self._clock.monotonic() + self._options.seconds
         clusters_by_id = {cluster.cluster_id: cluster for cluster in clusters}
         statuses = self._connection.use(StatusChecks).judge(
@@ -54,7 +59,7 @@ class BatchReader:
         )
         return {status.cluster.cluster_id: replace(status, facts=None) for status in statuses}
 
-    def _clusters(self, ids: Sequence[str]) -> list[Cluster]:
+    def _describe_clusters(self, ids: Sequence[str]) -> list[Cluster]:
         account = self._connection.account
         now = self._clock.monotonic()
         if now >= self._account_until:
@@ -66,6 +71,7 @@ class BatchReader:
         return clusters
 
     def _backups_of(self, cluster: Cluster) -> Sequence[Backup]:
+        """Return a cluster's backups, from the cache unless the cluster's description has changed."""
         cluster_id = cluster.cluster_id
         cached = self._backups.get(cluster_id)
         if cached is None or cached.cluster != cluster:
@@ -74,5 +80,5 @@ class BatchReader:
             self._backups[cluster_id] = cached
         return cached.backups
 
-    def _in_time(self, read: Callable[[], T]) -> T:
+    def _read_with_timeout(self, read: Callable[[], T]) -> T:
         return within(read, "CloudHSM", clock=self._clock, deadline=self._clock.monotonic() + self._options.seconds)

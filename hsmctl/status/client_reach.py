@@ -1,4 +1,9 @@
-"""Whether the context's clients reach a cluster, from the network's configuration."""
+"""Works out for `status` whether each configured client can reach a cluster's HSMs; no packet is sent.
+
+It runs the analysis of `net explain` on the VPC's routes, security groups and ACLs. That gives a verdict for each
+*pair* of a client and an HSM, which is reduced here to the worst for each client. Only clients whose settings have a
+*source* (where their traffic comes from, such as an instance or a security group) can be analysed.
+"""
 
 from __future__ import annotations
 
@@ -22,20 +27,20 @@ _WORST_FIRST = (NetVerdict.BLOCKED, NetVerdict.UNKNOWN, NetVerdict.DEGRADED, Net
 
 
 def reach(connection: Connection, cluster: Cluster) -> ClientReach:
-    """The worst verdict of each client that the context names with a source; may be called in threads."""
-    checked = without_absent_hsms(cluster)
+    """Read the network configuration, and return the worst verdict of each client. It is thread-safe."""
+    present_cluster = without_absent_hsms(cluster)
     entries = connection.use(ExpectedClients).entries(cluster)
     clients = tuple(named_client(entry.source, entry.name) for entry in entries if entry.source)
-    if not (checked.hsms and clients):
+    if not (present_cluster.hsms and clients):
         return ClientReach(verdicts={})
-    ends = Endpoints(cluster=checked, clients=clients, families=families_of(clients))
-    inquiry = load(connection.use(NetCollector).collect(ends).document)
-    pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
-    return reach_by_paths(connection, checked, entries, pairs, client_links(inquiry, pairs))
+    endpoints = Endpoints(cluster=present_cluster, clients=clients, families=families_of(clients))
+    inquiry = load(connection.use(NetCollector).collect(endpoints).document)
+    pairs = explain(replace(inquiry, families=endpoints.families, asked=None)).pairs
+    return reach_by_paths(connection, present_cluster, entries, pairs, client_links(inquiry, pairs))
 
 
 def families_of(clients: Iterable[Client]) -> tuple[int, ...]:
-    """The IP versions that these clients use."""
+    """Return the IP versions that these clients use; IPv4 for a client that names none."""
     return tuple(dict.fromkeys(family for client in clients for family in client.families or (4,)))
 
 
@@ -46,26 +51,31 @@ def reach_by_paths(
     pairs: Sequence[PairResult],
     links: Mapping[str, Sequence[Link]],
 ) -> ClientReach:
-    """The worst verdict of each of these clients, from paths that may include those of others."""
+    """Reduce the results of a network analysis to the worst verdict of each client in `entries`.
+
+    Args:
+        pairs: The result for each client and HSM; those of other clients are ignored.
+        links: The peerings, VPN tunnels and Direct Connect interfaces of each client.
+    """
     expected = connection.use(ExpectedClients)
     clients = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
     families = families_of(clients.values())
     worst_pairs = {}
-    reached = {}
-    blocked = {}
+    reached_counts = {}
+    blocked_hsms = {}
     for name, client in clients.items():
-        own_pairs = [pair for pair in pairs if pair.client == client.name and pair.family in families]
-        worst_pairs[name] = min(own_pairs, key=lambda pair: _WORST_FIRST.index(pair.verdict))
-        reached[name] = len(cluster.hsms) - len(_hsms_with(own_pairs, NetVerdict.BLOCKED, NetVerdict.UNKNOWN))
-        blocked[name] = _hsms_with(own_pairs, NetVerdict.BLOCKED)
-    cut_off_hosts = [entry.name for entry in entries if entry.remote and reached.get(entry.name) == 0]
+        client_pairs = [pair for pair in pairs if pair.client == client.name and pair.family in families]
+        worst_pairs[name] = min(client_pairs, key=lambda pair: _WORST_FIRST.index(pair.verdict))
+        reached_counts[name] = len(cluster.hsms) - len(_hsms_with(client_pairs, NetVerdict.BLOCKED, NetVerdict.UNKNOWN))
+        blocked_hsms[name] = _hsms_with(client_pairs, NetVerdict.BLOCKED)
+    cut_off_hosts = [entry.name for entry in entries if entry.remote and reached_counts.get(entry.name) == 0]
     return ClientReach(
         verdicts={name: pair.verdict for name, pair in worst_pairs.items()},
-        causes={name: cause for name, pair in worst_pairs.items() if (cause := _cause(pair))},
+        causes={name: cause for name, pair in worst_pairs.items() if (cause := _deciding_finding(pair))},
         hsms=len(cluster.hsms),
-        reached=reached,
-        blocked=blocked,
-        unassigned=[host for host in cut_off_hosts if blocked[host] and expected.is_unassigned(cluster, host)],
+        reached=reached_counts,
+        blocked=blocked_hsms,
+        unassigned=[host for host in cut_off_hosts if blocked_hsms[host] and expected.is_unassigned(cluster, host)],
         links={name: pair.link for name, pair in worst_pairs.items()},
         link_states={name: links[client.name] for name, client in clients.items()},
     )
@@ -75,8 +85,8 @@ def _hsms_with(pairs: Sequence[PairResult], *verdicts: NetVerdict) -> list[str]:
     return sorted({pair.hsm for pair in pairs if pair.verdict in verdicts})
 
 
-def _cause(pair: PairResult) -> NetFinding | None:
-    """The first finding that blocks the path, or else the first that decides its verdict."""
+def _deciding_finding(pair: PairResult) -> NetFinding | None:
+    """Return the first finding that blocks the path, or else the first that decides its verdict."""
     deciding = [finding for finding in pair.findings if finding.decides]
     blocking = [finding for finding in deciding if finding.blocks]
     return next(iter(blocking or deciding), None)

@@ -1,6 +1,10 @@
-"""`status --all`: the status of clusters, joined with a new sync check and a check of every client host.
+"""Implements `status --all`: the plain status of each cluster, with a new sync check and a check of its client hosts.
 
-Unlike a plain status it logs in to the HSMs, as `sync check` does. It changes nothing and uses no key.
+A plain status only counts keys, and shows what earlier checks have stored. Here the *sync check*, which lists and
+compares the keys, and the client check run in parallel for all clusters. Their results are added to each cluster's
+facts, which are then judged again, so that the operator gets one list of problems.
+
+Unlike a plain status this logs in to the HSMs, as `sync check` does. It changes nothing and uses no key.
 """
 
 from __future__ import annotations
@@ -27,14 +31,15 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 CheckClients = Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]]
-"""Checks the client hosts of a cluster within so many seconds. `app/cluster_clients.py` has that function."""
+"""Checks the client hosts of a cluster within some seconds, and returns the findings by host. It is passed in from
+`app/cluster_clients.py`, because this area may not import it."""
 
 _PART_FOR_CHECKS = 0.95
-"""The rest of the time lets a late check report what it has seen."""
+"""The fraction of the remaining time that the checks get. The rest lets a late one report what it has seen."""
 
 
 class _Check(NamedTuple):
-    """One check of one cluster; a timeout names it."""
+    """The name of one check of one cluster. Its text appears in the message of a timeout."""
 
     noun: str
     cluster_id: str
@@ -56,10 +61,9 @@ class EveryCheck(Service):
     def look(
         self, options: StatusOptions, check_clients: CheckClients, *, may_prompt: bool = False
     ) -> tuple[ClusterStatus, ...]:
-        """Return the status of every cluster, worst first. A check that fails or is late costs only its own result.
+        """Return the status of every cluster, worst first. A check that fails or is late loses only its own result.
 
-        Raises:
-            HsmctlError: the clusters could not be listed; see `StatusChecks.look`.
+        Raises HsmctlError if the clusters could not be listed; see `StatusChecks.look`.
         """
         deadline = self.clock.monotonic() + options.seconds
         status_checks = self.use(StatusChecks)
@@ -107,7 +111,12 @@ def _with_checks(
     report: Outcome[CoverageReport] | None,
     hosts: Outcome[dict[str, Outcome[tuple[ClientFinding, ...]]]],
 ) -> Facts:
-    """Add the results of both checks. The counts of the plain status stay if the sync check has failed."""
+    """Return the facts with the results of both checks. If the sync check failed, the earlier key counts stay.
+
+    Args:
+        report: The result of the sync check; None if it was not run.
+        hosts: The result of the client check, by host.
+    """
     client_checks = value_or(hosts, {})
     if isinstance(hosts, Failed):
         client_checks = dict.fromkeys(facts.client_hosts, hosts)

@@ -1,4 +1,9 @@
-"""Collect the status of clusters in the background, so that a scrape never waits for AWS."""
+"""Collects the status of all selected regions, and keeps the latest result for scrapes.
+
+`metrics serve` calls `collect` at an interval, while the HTTP server's threads call `families`. A scrape therefore
+never waits for AWS; it gets the last collection and its age. `metrics write` collects once. The metrics themselves are
+defined in `rules/metrics.py`.
+"""
 
 from __future__ import annotations
 
@@ -14,20 +19,23 @@ from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 
 
 def context_label(context_name: str) -> str:
-    """The label `context`. Prometheus drops an empty label, and a dashboard then has nothing to choose."""
+    """Return the value of the label `context`.
+
+    It is never empty, because Prometheus drops an empty label, and a dashboard then has nothing to choose.
+    """
     return context_name or "default"
 
 
 @dataclass(kw_only=True)
 class MetricsCollector:
-    """The last collection, replaced as a whole by the next one; any thread may read it."""
+    """Runs collections and keeps the last. Each replaces the previous one as a whole, so any thread may read it."""
 
     clock: Clock
     regions: Sequence[RegionReader]
     environment: str
     """aws or lab."""
     context: str = ""
-    """The name of the context whose regions name none."""
+    """The name of the current context, for the readers in `regions` that name none."""
     seconds: float
     """Time limit of a collection."""
     unread: tuple[str, ...] = ()
@@ -52,16 +60,19 @@ class MetricsCollector:
         return self._last
 
     def errors(self) -> tuple[HsmctlError, ...]:
-        """Why facts of the last collection are unknown, each once."""
+        """Return the distinct errors that left facts of the last collection unknown."""
         errors = (error for place in self._last.places for status in place.statuses for error in status.errors)
         return tuple({str(error): error for error in errors}.values())
 
     def families(self) -> tuple[MetricFamily, ...]:
-        """All metrics, with their current age."""
+        """Return all metrics of the last collection, with its present age."""
         return families(self._last, self.clock.now())
 
     def unfinished_families(self) -> tuple[MetricFamily, ...]:
-        """Only the metrics about unfinished work, for an exporter whose probes show the clusters."""
+        """Return only the metrics about interrupted operations and leftovers of restore tests.
+
+        This is for `--probe-only`, where each cluster's metrics are scraped separately.
+        """
         return finding_families(self._last.places)
 
     def _region_metrics(self, result: RegionStatus) -> RegionMetrics:

@@ -1,4 +1,9 @@
-"""Which HSMs have just joined their cluster. DescribeClusters does not say when an HSM was created."""
+"""Finds out which HSMs have only just joined their cluster.
+
+A new HSM has no CloudWatch metrics for some minutes, which `status` should show as pending and not as an alarm.
+DescribeClusters does not say when an HSM was created. So this looks for a recent CreateHsm in hsmctl's journal, and
+then in CloudTrail, which also has HSMs that others created, but is minutes late.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from hsmctl.sync.rules.situation import FIRST_METRICS
 
 
 def new_hsms(connection: Connection, hsm_ids: frozenset[str]) -> frozenset[str]:
-    """Those of these HSMs that are known to be new: from the journal, or else from CloudTrail, which is late."""
+    """Return those of the HSMs that are known to be new. A source that cannot be read is skipped."""
     new_ids: set[str] = set()
     for read in (_ids_in_journal, _ids_in_cloudtrail):
         if not hsm_ids <= new_ids:

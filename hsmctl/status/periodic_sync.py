@@ -1,4 +1,12 @@
-"""The sync checks that an exporter runs. Their results are stored, and the next collection shows them."""
+"""Runs the sync checks that `metrics serve` and `metrics write` make with `--sync-every`.
+
+A *sync check* logs in through a client host as each configured crypto user, and compares the keys on the HSMs. It
+stores its result in the history, from which the next collection of metrics shows it; only messages about checks that
+could not run are returned.
+
+Whether a cluster is due is read from that history too, so a recent check by an operator or another exporter counts.
+Nobody is there to answer a prompt, so only stored passwords are used.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +37,13 @@ class PeriodicSyncChecks(Service):
         """When each cluster was last tried; an attempt that fails leaves nothing in the history."""
 
     def run_due(self, every: timedelta, until: float, only: Collection[str] | None = None) -> Iterator[str]:
-        """Check the clusters that are due, until a monotonic time; yields why a check could not run."""
+        """Check the clusters that are due, and yield a message for each check that could not run or was incomplete.
+
+        Args:
+            every: The interval after which a cluster is due again.
+            until: The monotonic time at which to stop. No check starts unless the longest one so far would still fit.
+            only: The ids of the clusters to consider; None for all of the context.
+        """
         try:
             deadline = min(until, end_of_limit(self.clock))
             clusters = within(lambda: self._due_clusters(every, only), "CloudHSM", clock=self.clock, deadline=deadline)
@@ -60,11 +74,15 @@ class PeriodicSyncChecks(Service):
             and not is_only_counted(self.connection.context_of(cluster))
             and (only is None or cluster.cluster_id in only)
         ]
-        ages = {cluster.cluster_id: self._unchecked_for(cluster, every) for cluster in clusters}
+        ages = {cluster.cluster_id: self._time_since_check(cluster, every) for cluster in clusters}
         due = [cluster for cluster in clusters if ages[cluster.cluster_id] >= every]
         return sorted(due, key=lambda cluster: ages[cluster.cluster_id], reverse=True)
 
-    def _unchecked_for(self, cluster: Cluster, every: timedelta) -> timedelta:
+    def _time_since_check(self, cluster: Cluster, every: timedelta) -> timedelta:
+        """Return the time since the keys of all checked users were listed, or since this process last tried.
+
+        A check that is dated more than one interval ahead is ignored, so that a wrong clock cannot suspend the checks.
+        """
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
         memory = recall(self.connection.history, cluster.cluster_id, now)
@@ -74,7 +92,7 @@ class PeriodicSyncChecks(Service):
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 
     def _check(self, cluster: Cluster, deadline: float) -> Iterator[str]:
-        """Check it as the users whose passwords are stored; yields which users of its settings that leaves out."""
+        """Check a cluster as the users whose passwords are stored, and yield a message for each other user."""
         if not self.connection.host_names(cluster):
             raise UsageError("it has no client host", hint=ADD_CLIENT)
         named_users = self.connection.named_crypto_users(cluster.cluster_id)
@@ -90,7 +108,7 @@ class PeriodicSyncChecks(Service):
                 yield f"the sync check of {cluster.cluster_id} left out {user}: its password is not stored"
 
     def _needs_no_login(self, cluster: Cluster, deadline: float) -> bool:
-        """Whether the keys of all its crypto users may be compared by count; a client host names these users."""
+        """Return whether the settings accept counting the keys of every crypto user that the client host reports."""
         listings = self.use(KeyListings)
         listing = within(
             lambda: listings.list(cluster, only=()), "the client host", clock=self.clock, deadline=deadline

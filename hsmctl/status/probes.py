@@ -1,4 +1,10 @@
-"""Answers Prometheus's probes and its discovery from what the collectors of the regions have read."""
+"""Answers the requests to `/probe` and `/targets` of the Prometheus exporter.
+
+A *probe* asks for the metrics of one cluster, or of one region, so that several exporters can share a large fleet.
+`/targets` tells Prometheus which probes to make. Both are answered from the latest *readings* that each region's
+`RegionCollector` makes in the background; a request waits only for a cluster that was never read. The *listing* is the
+reading of a region's list of clusters.
+"""
 
 from __future__ import annotations
 
@@ -31,35 +37,39 @@ class Probes:
     _free_waits: Semaphore = field(default_factory=lambda: Semaphore(WAITING))
 
     def probe(self, parameters: Mapping[str, str], seconds: float) -> tuple[MetricFamily, ...]:
-        """The metrics of a cluster, or of all clusters of a region; a first reading is waited for this long.
+        """Return the metrics of the cluster that the query parameters name, or of all clusters of a region.
 
-        Raises:
-            UsageError: a parameter is wrong, or names a place that this exporter was not started for.
+        Raises UsageError if a parameter is wrong, or names a context or region that this exporter was not started for.
+
+        Args:
+            seconds: How long to wait for a first reading.
         """
-        region = self._region(parameters)
+        region = self._find_region(parameters)
         cluster = parameters.get("cluster", "")
         if cluster and not re.fullmatch(r"cluster-[0-9A-Za-z]{11,16}", cluster):
             raise UsageError("cluster", "not the id of a cluster", _EXAMPLE)
-        with self._waiting(seconds) as until:
+        with self._reserve_wait(seconds) as until:
             if cluster:
                 listing = []
                 readings = region.results([cluster], self._seconds_left(until))
             else:
                 listing = region.results([LISTING], self._seconds_left(until))
                 readings = region.results(region.listed or (), self._seconds_left(until))
-        return self._families(region.labels, listing, readings)
+        return self._probe_families(region.labels, listing, readings)
 
     def targets(self, own_address: str, seconds: float, *, again: bool = False) -> tuple[TargetGroup, ...]:
-        """The targets of all regions; a region that fails keeps those of its last listing.
+        """Return the targets of all regions; a region that fails keeps those of its last listing.
 
-        A caller that asks `again` gets no target for a region whose first listing is still under way: that target would
-        make one exporter read the whole region.
+        Args:
+            own_address: The exporter to name in the targets if no others are configured.
+            again: Whether the caller will ask again, as HTTP discovery does. It then gets no target for a region whose
+                first listing is still under way, because that target would make one exporter read the whole region.
         """
         for region in self.regions:
             region.results([LISTING], 0)  # starts all listings before any is waited for
         exporters = self.exporters or (own_address,)
         targets: list[TargetGroup] = []
-        with self._waiting(seconds) as until:
+        with self._reserve_wait(seconds) as until:
             for region in self.regions:
                 (listing,) = region.results([LISTING], self._seconds_left(until))
                 is_first_listing = listing is None and not region.listed
@@ -69,18 +79,18 @@ class Probes:
         return tuple(targets)
 
     def families(self) -> tuple[MetricFamily, ...]:
-        """The metrics about this exporter."""
+        """Return the metrics about this exporter itself."""
         sizes = tuple((region.labels, region.size()) for region in self.regions)
         size_family = MetricFamily("hsmctl_probed_clusters", "Clusters that this exporter reads for probes.", sizes)
         return size_family, *self.pacing.families()
 
     def close(self) -> None:
-        """Stop reading."""
+        """Stop the background readings of all regions."""
         for region in self.regions:
             region.stop()
 
-    def _region(self, parameters: Mapping[str, str]) -> RegionCollector:
-        """The region that is asked for; context and region can be left out where there is only one."""
+    def _find_region(self, parameters: Mapping[str, str]) -> RegionCollector:
+        """Return the collector that the parameters name; context and region may be omitted if they are unambiguous."""
         if parameters.keys() - {"context", "region", "cluster"}:
             raise UsageError("unknown parameter", "there are context, region and cluster", _EXAMPLE)
         candidates = self.regions
@@ -92,10 +102,10 @@ class Probes:
             raise UsageError("context or region is missing", "this exporter has several", _EXAMPLE)
         return candidates[0]
 
-    def _families(
+    def _probe_families(
         self, labels: Mapping[str, str], listing: Sequence[Collected | None], readings: Sequence[Collected | None]
     ) -> tuple[MetricFamily, ...]:
-        """The answer to a probe; None stands for a first reading that has not ended."""
+        """Build the answer to a probe. None in `listing` or `readings` is a first reading that has not ended."""
         statuses = [reading.status for reading in readings if reading and reading.status]
         succeeded = len(statuses) == len(readings) and all(reading and reading.read for reading in listing)
         success = MetricFamily("hsmctl_probe_success", "Whether the target was found and read.", ((labels, succeeded),))
@@ -109,8 +119,8 @@ class Probes:
         return success, *gauges
 
     @contextmanager
-    def _waiting(self, seconds: float) -> Iterator[float]:
-        """The monotonic time until which a request may wait; it is now if too many are waiting."""
+    def _reserve_wait(self, seconds: float) -> Iterator[float]:
+        """Yield the monotonic time until which a request may wait; that is now if too many are waiting."""
         if not self._free_waits.acquire(blocking=False):
             yield self.clock.monotonic()
             return

@@ -1,6 +1,11 @@
-"""Keeps the status of the clusters of one region fresh for as long as somebody probes them.
+"""Keeps the status of one region's clusters fresh for as long as Prometheus probes them.
 
-Each region has a thread of its own, so a region that hangs delays no other.
+A *probe* is a scrape for one cluster. The first probe registers the cluster here. A background thread then reads it at
+every interval, in batches with others, and later probes get the latest result at once. A cluster that is no longer
+probed is forgotten, so each of several exporters reads only its share of a fleet.
+
+Each region has a thread of its own, so a region that hangs delays no other. `Pacing` limits the rate of their requests
+to AWS.
 """
 
 from __future__ import annotations
@@ -23,9 +28,9 @@ from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.targets import BATCH
 
 LISTING = ""
-"""Is asked for like a cluster, and stands for the list of the region's clusters."""
+"""A name that is requested like a cluster id, and stands for the list of the region's clusters."""
 FORGET_SECONDS = 600.0
-"""What nobody has asked for in this time is not read any more."""
+"""A cluster that was not probed for this long, and for two intervals, is no longer read."""
 _LISTING_SECONDS = 300.0
 _MOST_CLUSTERS = 10_000
 _MOST_WAITING = 8
@@ -48,7 +53,7 @@ class Collected:
 
 
 class RegionCollector:
-    """One region of a context; any thread may use it."""
+    """Reads the probed clusters of one region of a context in the background. It is thread-safe."""
 
     def __init__(
         self,
@@ -58,7 +63,13 @@ class RegionCollector:
         every: float,
         batch: int = BATCH,
     ) -> None:
-        """`reader` is called when the first request arrives; it reads up to `batch` clusters at a time."""
+        """Create the collector; its thread starts with the first request.
+
+        Args:
+            reader: Creates the `BatchReader` when it is first needed.
+            every: The seconds between two readings of a cluster.
+            batch: The most clusters to read at a time.
+        """
         self.labels = labels
         self.listed: Sequence[str] | None = None
         """The clusters of the last listing that succeeded."""
@@ -68,19 +79,21 @@ class RegionCollector:
         self._every = every
         self._batch = batch
         self._changed = Condition()
-        self._asked_at: dict[str, float] = {}
+        self._requested_at: dict[str, float] = {}
         self._results: dict[str, Collected] = {}
         self._waiting = 0
         self._running = False
 
     def results(self, names: Sequence[str], seconds: float) -> list[Collected | None]:
-        """The last reading of each cluster; waits this long only for those that were never read.
+        """Register these clusters for reading, and return the last reading of each; None if it has none yet.
 
-        Raises:
-            UsageError: too many clusters are asked for.
+        Raises UsageError if too many clusters are registered.
+
+        Args:
+            seconds: How long to wait for clusters that were never read.
         """
         with self._changed:
-            self._ask(names)
+            self._register(names)
             if self._waiting < _MOST_WAITING:
                 self._waiting += 1
                 self._changed.wait_for(partial(self._has_results, names), seconds)
@@ -88,29 +101,30 @@ class RegionCollector:
             return [self._results.get(name) for name in names]
 
     def asked_for(self) -> set[str]:
-        """The clusters that are kept fresh."""
+        """Return the ids of the clusters that are being kept fresh."""
         with self._changed:
-            return self._asked_at.keys() - {LISTING}
+            return self._requested_at.keys() - {LISTING}
 
     def size(self) -> int:
-        """Their number."""
+        """Return the number of clusters that are being kept fresh."""
         return len(self.asked_for())
 
     def stop(self) -> None:
         """Forget all clusters, which ends the thread."""
         with self._changed:
-            self._asked_at.clear()
+            self._requested_at.clear()
             self._changed.notify_all()
 
     def _has_results(self, names: Sequence[str]) -> bool:
         return all(name in self._results for name in names)
 
-    def _ask(self, names: Sequence[str]) -> None:
-        new_names = [name for name in names if name not in self._asked_at]
-        if len(self._asked_at) + len(new_names) > _MOST_CLUSTERS:
+    def _register(self, names: Sequence[str]) -> None:
+        """Note that these names were just requested, and wake or start the thread. The caller holds the lock."""
+        new_names = [name for name in names if name not in self._requested_at]
+        if len(self._requested_at) + len(new_names) > _MOST_CLUSTERS:
             raise UsageError("too many clusters", f"at most {_MOST_CLUSTERS:,} in a region", "add exporters")
-        self._asked_at |= dict.fromkeys(names, self._clock.monotonic())
-        if new_names or any(self._wait_for(name) <= 0 for name in names):
+        self._requested_at |= dict.fromkeys(names, self._clock.monotonic())
+        if new_names or any(self._seconds_until_due(name) <= 0 for name in names):
             self._changed.notify_all()
         if not self._running:
             self._running = True
@@ -131,29 +145,37 @@ class RegionCollector:
                 self._results.clear()
 
     def _next_batch(self) -> list[str]:
-        """Wait until something is due, and fill its batch with what is due next; empty when nothing is asked for."""
+        """Wait until a reading is due, and return the names to read; empty if nothing is requested any more."""
         with self._changed:
-            while names := sorted(self._still_asked(), key=self._wait_for):
-                pause = self._wait_for(names[0])
+            while names := sorted(self._prune_requests(), key=self._seconds_until_due):
+                pause = self._seconds_until_due(names[0])
                 if pause <= 0:
-                    return self._batch_of(names)
+                    return self._choose_batch(names)
                 self._changed.wait(pause)
             return []
 
-    def _batch_of(self, names: Sequence[str]) -> list[str]:
+    def _choose_batch(self, names: Sequence[str]) -> list[str]:
+        """Choose a batch from names sorted by due time. Clusters due within half an interval fill it up."""
         if names[0] == LISTING:
             return [LISTING]
-        due_soon = [name for name in names if name != LISTING and self._wait_for(name) <= self._every / 2]
+        due_soon = [name for name in names if name != LISTING and self._seconds_until_due(name) <= self._every / 2]
         return due_soon[: self._batch]
 
-    def _still_asked(self) -> list[str]:
+    def _prune_requests(self) -> list[str]:
+        """Forget the names that were not requested lately, and return the others."""
         oldest = self._clock.monotonic() - max(FORGET_SECONDS, 2 * self._every)
-        self._asked_at = {name: at for name, at in self._asked_at.items() if at > oldest}
-        self._results = {name: reading for name, reading in self._results.items() if name in self._asked_at}
-        return list(self._asked_at)
+        self._requested_at = {
+            name: requested_at for name, requested_at in self._requested_at.items() if requested_at > oldest
+        }
+        self._results = {name: reading for name, reading in self._results.items() if name in self._requested_at}
+        return list(self._requested_at)
 
-    def _wait_for(self, name: str) -> float:
-        """Seconds until a reading is due; a first one counts as one round late, so that it displaces none for long."""
+    def _seconds_until_due(self, name: str) -> float:
+        """Return the seconds until a reading is due; negative if it is overdue.
+
+        A first reading counts as one interval late. So new clusters come first, but cannot starve those that are later
+        than that.
+        """
         if name not in self._results:
             return -self._every
         return self._results[name].due - self._clock.monotonic()
@@ -208,7 +230,7 @@ class RequestQuota(NamedTuple):
 
 
 class Pacing:
-    """Lets `rate` requests a second pass for each quota; any thread may use it."""
+    """A rate limiter that lets `rate` requests a second pass for each quota. It is thread-safe."""
 
     def __init__(self, clock: Clock, rate: float) -> None:
         self._clock = clock
@@ -220,7 +242,7 @@ class Pacing:
         self._waited: dict[RequestQuota, float] = defaultdict(float)
 
     def wait(self, quota: RequestQuota) -> None:
-        """Return when the next request may be sent. S3 allows thousands a second and is only counted."""
+        """Sleep until the next request may be sent. S3 allows thousands a second, so its requests are only counted."""
         with self._lock:
             now = self._clock.monotonic()
             pause = 0.0
@@ -232,7 +254,7 @@ class Pacing:
         self._clock.sleep(pause)
 
     def families(self) -> tuple[MetricFamily, ...]:
-        """The requests so far, and how long they waited."""
+        """Return counters of the requests so far, and of the time that they waited."""
         with self._lock:
             sent = tuple((quota._asdict(), number) for quota, number in self._sent.items())
             waited = tuple((quota._asdict(), seconds) for quota, seconds in self._waited.items())

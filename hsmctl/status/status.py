@@ -1,6 +1,11 @@
-"""Status of the clusters of a region: all sources are read at once, and one that fails hides no other.
+"""Reads the facts about a region's clusters, for `hsmctl status`, the metrics and the terminal UI.
 
-It changes nothing, uses no key, does not log in and does not connect to an HSM.
+`StatusChecks` queries CloudHSM, CloudWatch, KMS, EC2 and hsmctl's own stored state in parallel, within one time limit.
+Each answer or error becomes a field of the cluster's `Facts`, so a source that fails hides no other. `rules/status.py`
+then turns the facts into problems. `read_regions` does all this for several regions at once.
+
+The fact `coverage` is the evidence on whether every HSM has every key and user; by default that is only CloudWatch's
+counts. Nothing here changes anything, uses a key or logs in, and only the option `host` involves a client host.
 """
 
 from __future__ import annotations
@@ -50,7 +55,7 @@ from hsmctl.sync.rules.situation import EarlierActions, earlier_actions
 
 _SESSIONS = "HsmSessionCount"
 _JUDGING_SECONDS = 0.5
-"""How long before the time limit the evidence about keys and users ends, so that what has arrived is used."""
+"""How long before the time limit the reading of key and user evidence stops, so that a partial result is used."""
 _CERTIFICATES = ("cluster", "hsm", "aws_hardware", "manufacturer_hardware")
 
 
@@ -79,17 +84,17 @@ _SOURCES = {
     "coverage": "CloudWatch or the client host",
     "reach": "EC2",
 }
-"""Who is asked for a fact; a timeout names it."""
+"""The service that is asked for each fact, for the message of a timeout."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _FactQuery:
-    """One query about one cluster."""
+    """One read that runs in parallel with the others. Its text names it in the message of a timeout."""
 
     cluster_id: str
     """Empty for a fact that is the same for all clusters."""
     field: str
-    """The name of the fact that it returns."""
+    """The field of `Facts` that gets the result."""
     ask: Callable[[], Any]
 
     def __str__(self) -> str:
@@ -101,12 +106,14 @@ class _FactQuery:
 
 
 class _Journal(NamedTuple):
+    """What the journal says: the interrupted operations, and by cluster what hsmctl has done about its problems."""
+
     interrupted: Sequence[Operation]
     actions: Mapping[str, EarlierActions]
 
 
 class StatusChecks(Service):
-    """The clusters of one region of a context."""
+    """Reads and judges the clusters of one region of a context."""
 
     def look(self, options: StatusOptions) -> tuple[ClusterStatus, ...]:
         """Return the status of every cluster, worst first.
@@ -121,15 +128,22 @@ class StatusChecks(Service):
         return self.judge(clusters, options, deadline, self.plane.backups)
 
     def look_again(self, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
-        """Return these statuses with new metrics. Networks and backups, which cost requests for each cluster, stay."""
-        earlier = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
+        """Refresh these statuses cheaply, with new metrics and stored state.
+
+        The clusters' descriptions are kept, and so are networks and backups, which cost requests for each cluster.
+        """
+        facts_by_id = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
         options = StatusOptions(reach=False)
         deadline = self.clock.monotonic() + options.seconds
-        clusters = [facts.cluster for facts in earlier.values()]
+        clusters = [facts.cluster for facts in facts_by_id.values()]
         new_statuses = []
         for status in self.judge(clusters, options, deadline, lambda _: ()):
-            kept = earlier[status.cluster.cluster_id]
-            new_statuses.append(cluster_status(replace(status.facts or kept, reach=kept.reach, backups=kept.backups)))
+            earlier_facts = facts_by_id[status.cluster.cluster_id]
+            new_statuses.append(
+                cluster_status(
+                    replace(status.facts or earlier_facts, reach=earlier_facts.reach, backups=earlier_facts.backups)
+                )
+            )
         return worst_first(new_statuses)
 
     def judge(
@@ -139,13 +153,22 @@ class StatusChecks(Service):
         deadline: float,
         backups: Callable[[str], Sequence[Backup]],
     ) -> tuple[ClusterStatus, ...]:
-        """Return the status of these clusters, worst first, from what can be read until a monotonic time."""
+        """Read the facts about these clusters, and return their status, worst first.
+
+        Args:
+            deadline: The monotonic time after which a fact that has not arrived is unknown.
+            backups: Lists the backups of a cluster id; a caller can supply a cached listing.
+        """
         now = self.clock.now()
         metrics = RecentMetrics(self.connection, clusters)
         evidence_deadline = deadline - _JUDGING_SECONDS
         facts_by_cluster: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
         queries = [
-            *(query for cluster in clusters for query in self._queries(cluster, options, metrics, evidence_deadline)),
+            *(
+                query
+                for cluster in clusters
+                for query in self._cluster_queries(cluster, options, metrics, evidence_deadline)
+            ),
             _FactQuery("", "stores", self.connection.key_stores.all),
             _FactQuery("", "operations", self._read_journal),
             _FactQuery("", "drills", self.use(Backups).drills),
@@ -184,15 +207,21 @@ class StatusChecks(Service):
         return worst_first(statuses)
 
     def evaluate(self, facts: Facts, options: StatusOptions, deadline: float) -> ClusterStatus:
-        """Evaluate the facts. Only of HSMs without metrics it is asked whether they are new."""
+        """Turn a cluster's facts into its status.
+
+        If HSMs have no metrics, this looks up whether they are new, and judges again. That can cost a request to
+        CloudTrail, so it is not done in advance.
+        """
         store_passwords = password_command(self.connection, facts.cluster.cluster_id, facts.situation.unlisted_owners)
         refused_passwords = self._refused_passwords(facts, deadline)
         facts = replace(facts, refused_passwords=refused_passwords, password_command=store_passwords)
         status = cluster_status(facts, options.oldest_backup)
-        silent = frozenset(hsm_id for problem in status.problems for hsm_id in hsms_without_metrics(problem, facts))
-        if not silent:
+        ids_without_metrics = frozenset(
+            hsm_id for problem in status.problems for hsm_id in hsms_without_metrics(problem, facts)
+        )
+        if not ids_without_metrics:
             return status
-        read = partial(new_hsms, self.connection, silent)
+        read = partial(new_hsms, self.connection, ids_without_metrics)
         try:
             new_ids = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
         except Unreachable:
@@ -213,9 +242,9 @@ class StatusChecks(Service):
         return {user: outcome.value for user, outcome in outcomes if isinstance(outcome, Ok)}
 
     def stored(self, cluster_id: str) -> Outcome[Memory]:
-        """Return what earlier commands stored about a cluster; AWS's other services are not asked."""
+        """Return the observations that earlier commands stored about a cluster, or the error of reading them."""
         try:
-            return Ok(self._memory(cluster_id))
+            return Ok(self._read_memory(cluster_id))
         except HsmctlError as error:
             return Failed(error)
 
@@ -249,12 +278,13 @@ class StatusChecks(Service):
         account.caller()  # fails if the account is not the context's
         return list(account.described(cluster_ids))
 
-    def _queries(
+    def _cluster_queries(
         self, cluster: Cluster, options: StatusOptions, metrics: RecentMetrics, until: float
     ) -> Iterator[_FactQuery]:
+        """Yield the reads that make sense for this cluster in its state. `until` limits that of key evidence."""
         cluster_id = cluster.cluster_id
         active_hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
-        yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificates(cluster)))
+        yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificate_expiries(cluster)))
         yield _FactQuery(cluster_id, "hold", lambda: self.connection.holds.of(cluster_id))
         yield _FactQuery(cluster_id, "memory", lambda: self._current_memory(cluster, options))
         if active_hsms:
@@ -265,7 +295,7 @@ class StatusChecks(Service):
             levels = frozenset({EvidenceLevel.CONTROL})
             if options.host:
                 levels |= {EvidenceLevel.HOST}
-            yield _FactQuery(cluster_id, "coverage", lambda: self._coverage(cluster, levels, metrics, until))
+            yield _FactQuery(cluster_id, "coverage", lambda: self._read_coverage(cluster, levels, metrics, until))
             yield _FactQuery(cluster_id, "sessions", lambda: metrics.samples(_SESSIONS, active_hsms))
         if options.reach and cluster.hsms and self._has_client_sources(cluster):
             yield _FactQuery(cluster_id, "reach", lambda: reach(self.connection, cluster))
@@ -273,7 +303,7 @@ class StatusChecks(Service):
     def _has_client_sources(self, cluster: Cluster) -> bool:
         return any(entry.source for entry in self.connection.context_of(cluster).clients)
 
-    def _certificates(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
+    def _certificate_expiries(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
         """Yield each certificate of the cluster, and the customer CA's."""
         texts = {name.replace("_", " "): getattr(cluster.certificates, name) for name in _CERTIFICATES}
         if cluster.certificates.cluster:
@@ -282,17 +312,18 @@ class StatusChecks(Service):
             if text:
                 yield CertificateExpiry(what=what, expires=self.use(CertificateChecker).describe(text).expires)
 
-    def _coverage(
+    def _read_coverage(
         self, cluster: Cluster, levels: frozenset[EvidenceLevel], metrics: RecentMetrics, until: float
     ) -> CoverageReport:
         return self.use(EvidenceChecks).check(cluster, levels, deadline=until, metrics=metrics)
 
     def _current_memory(self, cluster: Cluster, options: StatusOptions) -> Memory:
+        """Return the stored observations; with `host`, after checking the hosts' key availability setting."""
         if options.host:
             self.use(KeyAvailability).check(cluster)
-        return self._memory(cluster.cluster_id)
+        return self._read_memory(cluster.cluster_id)
 
-    def _memory(self, cluster_id: str) -> Memory:
+    def _read_memory(self, cluster_id: str) -> Memory:
         return recall(self.connection.history, cluster_id, self.clock.now())
 
     def _customer_ca(self, cluster: Cluster) -> str | None:
@@ -311,13 +342,14 @@ class StatusChecks(Service):
 
 
 def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
+    """Give a timeout the caller's advice on how to wait longer; other outcomes are returned unchanged."""
     if options.timeout_hint and isinstance(outcome, Failed) and isinstance(outcome.error, TimedOut):
         return Failed(TimedOut(outcome.error.what, outcome.error.why, options.timeout_hint))
     return outcome
 
 
 def _operations_of(cluster_id: str, journal: Outcome[_Journal]) -> Outcome[Sequence[str]]:
-    """Return the ids of the operations on one cluster."""
+    """Return the ids of the interrupted operations on one cluster."""
     if isinstance(journal, Failed):
         return journal
     return Ok([operation.operation_id for operation in journal.value.interrupted if operation.target == cluster_id])
@@ -336,9 +368,11 @@ class RegionReader:
     context: str
     name: str
     look: Callable[[], tuple[ClusterStatus, ...]]
+    """Reads the status of the region's clusters."""
     unfinished: Callable[[], tuple[UnfinishedWork, ...]] = tuple
+    """Reads the region's interrupted operations, and what restore tests have left there."""
     shell_context: ShellContext | None = None
-    """For the commands about it; None if it is the context and region of this run."""
+    """The options that suggested commands need for this region; None if it is that of this run."""
 
     def __str__(self) -> str:
         if self.context:

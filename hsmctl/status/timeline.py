@@ -1,4 +1,12 @@
-"""Collect what happened to a cluster: all sources are read at once, and one that fails hides no other."""
+"""Collects the events of a cluster from all sources, for `hsmctl timeline` and the terminal UI.
+
+The sources are CloudTrail (the cluster, its network interfaces and its security group), each HSM's audit log, and
+hsmctl's journal. They are read in parallel, and one that fails hides no other. Some are found only in a first round:
+listing the log streams, for example, yields a query for each HSM. `rules/timeline.py` converts and merges the events.
+
+The service also warns, in a plan, if somebody else has recently changed the same cluster. `account.ahead` starts a read
+in the background, and `account.once` returns its result or makes the read.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +59,7 @@ _RECENT_EVENTS = "recent CloudTrail events"
 
 @dataclass(frozen=True, slots=True)
 class _Scope:
-    """The cluster and the period of a timeline."""
+    """What a timeline is asked for: the cluster, the period, the least importance, and the monotonic deadline."""
 
     cluster_id: str
     since: datetime
@@ -70,8 +78,9 @@ class _SourceEvents:
     error: HsmctlError | None = None
     """What ended the reading early."""
     note: str = ""
+    """What was left out of a large audit log without making it incomplete."""
     more_queries: Sequence[_SourceQuery] = ()
-    """Further sources that were found; a source that has some has no events of its own."""
+    """The sources that this one has discovered, to read in the next round. It then has no events of its own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,24 +107,27 @@ class Timelines(Service):
         *,
         wanted: Importance = Importance.ALARM,
     ) -> Timeline:
-        """The events of a cluster between two times; what is silent after `seconds` counts as not read.
+        """Return the events of a cluster between two times.
 
-        A deleted cluster has events too, but not those of its interfaces. Of a large audit log, the events that are
-        less important than `wanted` may be left out.
+        A deleted cluster has events too, but not those of its network interfaces.
+
+        Args:
+            seconds: The time limit; a source that has not answered by then is listed as not read.
+            wanted: The least importance that is needed. Of a large audit log, less important events may be left out.
         """
         deadline = self.clock.monotonic() + seconds
         scope = _Scope(cluster_id, since, until, wanted, deadline)
         self.account.ahead(scope, partial(self._start_hsm_sources, scope))
         queries = [
             _SourceQuery(EventSource.CLOUDTRAIL, "cloudhsm", self._cloudhsm_events),
-            _SourceQuery(EventSource.NETWORK, "interfaces", self._interfaces),
-            _SourceQuery(EventSource.AUDIT, "streams", self._streams),
+            _SourceQuery(EventSource.NETWORK, "interfaces", self._discover_network_sources),
+            _SourceQuery(EventSource.AUDIT, "streams", self._discover_log_streams),
             _SourceQuery(EventSource.JOURNAL, "this machine", self._journal_events),
         ]
         events: list[TimelineEvent] = []
         sources: list[SourceRead] = []
         while queries:
-            answers = self._read(queries, scope, deadline)
+            answers = self._run_queries(queries, scope, deadline)
             events += [event for answer, _ in answers for event in answer.events]
             sources += [source for answer, source in answers if not answer.more_queries]
             queries = [query for answer, _ in answers for query in answer.more_queries]
@@ -136,7 +148,7 @@ class Timelines(Service):
         deadline = deadline_for_extras(self.clock)
         try:
             events = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
-            warnings = tuple(_warning(event, self.clock.now()) for event in events)
+            warnings = tuple(_activity_warning(event, self.clock.now()) for event in events)
         except HsmctlError as error:
             warnings = (f"could not check whether someone else is changing this cluster: {error}",)
         return replace(plan, warnings=(*plan.warnings, *warnings))
@@ -155,9 +167,11 @@ class Timelines(Service):
             for query in (*self._network_queries(cluster), *(self._stream_query(hsm.hsm_id) for hsm in cluster.hsms)):
                 self.account.ahead((scope, str(query)), partial(query.read, scope))
 
-    def _read(
+    def _run_queries(
         self, queries: Sequence[_SourceQuery], scope: _Scope, deadline: float
     ) -> list[tuple[_SourceEvents, SourceRead]]:
+        """Run one round of queries in parallel, and return the events and the state of each source, in order."""
+
         def read(query: _SourceQuery) -> _SourceEvents:
             return self.account.once((scope, str(query)), partial(query.read, scope))
 
@@ -185,7 +199,7 @@ class Timelines(Service):
         events = [of_trail(event, scope.cluster_id, EventSource.CLOUDTRAIL) for event in about_cluster]
         return _SourceEvents(events, self._gap_remark(recorded, scope.since))
 
-    def _interfaces(self, scope: _Scope) -> _SourceEvents:
+    def _discover_network_sources(self, scope: _Scope) -> _SourceEvents:
         clusters = self.account.described([scope.cluster_id])
         if not clusters:
             raise Conflict(
@@ -196,7 +210,7 @@ class Timelines(Service):
         return _SourceEvents(more_queries=self._network_queries(clusters[0]))
 
     def _network_queries(self, cluster: Cluster) -> list[_SourceQuery]:
-        """The queries about the interfaces of the cluster's HSMs and about their security group."""
+        """Return a query for the network interface of each HSM, and one for the cluster's security group."""
         names = (*(hsm.eni_id for hsm in cluster.hsms), cluster.security_group)
         return [_SourceQuery(EventSource.NETWORK, name, partial(self._resource_events, name)) for name in names if name]
 
@@ -207,7 +221,7 @@ class Timelines(Service):
         events = [of_trail(event, scope.cluster_id, EventSource.NETWORK) for event in changes]
         return _SourceEvents(events, self._gap_remark(recorded, scope.since))
 
-    def _streams(self, scope: _Scope) -> _SourceEvents:
+    def _discover_log_streams(self, scope: _Scope) -> _SourceEvents:
         names = self.use(AwsAuditLog).streams(scope.cluster_id, scope.since)
         return _SourceEvents(more_queries=[self._stream_query(name) for name in names])
 
@@ -234,6 +248,7 @@ class Timelines(Service):
             return False
 
     def _gap_remark(self, recorded: CloudTrailEvents, since: datetime) -> str:
+        """Return why a result of CloudTrail is incomplete; empty if it is complete."""
         if recorded.cut:
             return "too many events, so the oldest are not shown; choose a shorter period"
         if self.clock.now() - since > HISTORY:
@@ -241,7 +256,7 @@ class Timelines(Service):
         return ""
 
 
-def _warning(event: CloudTrailEvent, now: datetime) -> str:
+def _activity_warning(event: CloudTrailEvent, now: datetime) -> str:
     minutes = int((now - event.at).total_seconds() // 60)
     call = f"{event.who} called {event.name} {minutes} min ago"
     if event.error:

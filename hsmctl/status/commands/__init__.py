@@ -1,1 +1,1 @@
-"""The commands of status."""
+"""The commands `status`, `metrics` and `timeline`, and the formatting of their output."""

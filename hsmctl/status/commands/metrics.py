@@ -1,4 +1,12 @@
-"""`metrics`: status of clusters for Prometheus and CloudWatch: served, written to a file, or published."""
+"""The commands `metrics serve` and `metrics write`, which export the results of `status` to monitoring systems.
+
+`serve` is a Prometheus exporter that collects at an interval. `write` collects once, for the node exporter's textfile
+collector. Both can also publish to CloudWatch. A *place* is one region of one context. A *probe* is a scrape of
+`/probe` for one cluster, with which several exporters can share a large fleet.
+
+A collection only compares key counts. With `--sync-every`, the commands also run *sync checks*, which log in and list
+the keys. Those store their results, and the next collection shows them.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +64,7 @@ from hsmctl.status.status import StatusOptions
 
 _SUFFIX = ".prom"
 _SHORTEST_SYNC_LIMIT = 360.0
-"""Seconds that sync checks have even with a shorter --timeout, which is meant for a collection."""
+"""The least time limit of sync checks, in seconds. A shorter --timeout is meant for a collection."""
 _SYNC_EVERY = click.option(
     "--sync-every",
     type=Seconds(),
@@ -67,7 +75,7 @@ _SYNC_EVERY = click.option(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MetricsWritten:
-    """What was written for the textfile collector, and published."""
+    """The result of `metrics write`. `places` counts the regions of all contexts."""
 
     file: str
     """Empty if the metrics were only published."""
@@ -138,20 +146,20 @@ def serve_metrics(
     address, port = _parse_listen_address(listen)
     if cloudwatch:
         check_publishing_interval(every, probe_only=probe_only)
-    publishers = _publishers(session, contexts) if cloudwatch else {}
+    publishers = _build_publishers(session, contexts) if cloudwatch else {}
     code = ExitCode.OK
     log = _log_function(session, log_format)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host)
-    collector = _collector(session, regions, contexts, options, clusters=not probe_only)
+    collector = _build_collector(session, regions, contexts, options, clusters=not probe_only)
     places = places_of(session, regions, contexts)
     probes = probes_of(session, places, options, exporters, every=every, rate=rate)
     sync_checks = [session.connected(place).use(PeriodicSyncChecks) for place in places if sync_every]
     sync_limit = _sync_limit()
-    checking: Thread | None = None
+    sync_thread: Thread | None = None
 
     def check_keys() -> None:
         with limited_by(sync_limit):
-            for text in _due_checks(sync_checks, timedelta(seconds=sync_every), probes if probe_only else None):
+            for text in _run_due_checks(sync_checks, timedelta(seconds=sync_every), probes if probe_only else None):
                 log(logging.WARNING, text)
 
     def families() -> tuple[MetricFamily, ...]:
@@ -172,11 +180,11 @@ def serve_metrics(
                 failure = joined("; ", ("metrics were not published: " + str(error), error.hint))
                 log(logging.ERROR, session.out.runnable(failure))
                 code = error.exit_code
-            if sync_checks and not (checking and checking.is_alive()):
-                checking = Thread(target=check_keys, name="sync checks", daemon=True)
-                checking.start()
-        if checking:
-            checking.join()
+            if sync_checks and not (sync_thread and sync_thread.is_alive()):
+                sync_thread = Thread(target=check_keys, name="sync checks", daemon=True)
+                sync_thread.start()
+        if sync_thread:
+            sync_thread.join()
     return code
 
 
@@ -227,7 +235,7 @@ def write_metrics(
         not_checked = _check_before_writing(session, places_of(session, regions, contexts), sync_every)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds)
     with limited_by(collection_limit):
-        collector = _collector(session, regions, contexts, options)
+        collector = _build_collector(session, regions, contexts, options)
         collection = collector.collect()
     series = 0
     published = 0
@@ -237,7 +245,7 @@ def write_metrics(
     finally:
         if cloudwatch:
             with limited_by(TimeLimit()):  # also if the collection has used up --timeout
-                published = _publish(_publishers(session, contexts), collection)
+                published = _publish(_build_publishers(session, contexts), collection)
     written = MetricsWritten(
         file=str(out or ""),
         published=published,
@@ -268,15 +276,21 @@ noun = Noun(
 )
 
 
-def _due_checks(sync_checks: Sequence[PeriodicSyncChecks], every: timedelta, probes: Probes | None) -> Iterator[str]:
-    """Run the due checks of each region; with `probes` only for their clusters, since other exporters have the rest."""
+def _run_due_checks(
+    sync_checks: Sequence[PeriodicSyncChecks], every: timedelta, probes: Probes | None
+) -> Iterator[str]:
+    """Run the due sync checks of each region, and yield a message for each that could not run.
+
+    Args:
+        probes: If given, only the clusters that this exporter is probed for are checked; other exporters have the rest.
+    """
     for index, checks in enumerate(sync_checks):
         only = probes.regions[index].asked_for() if probes else None
         yield from checks.run_due(every, math.inf, only)
 
 
 def _check_before_writing(session: Session, places: Sequence[Settings], every: float) -> list[str]:
-    """Run the due checks that there is time for; returns why some could not run."""
+    """Run as many due sync checks as there is time for, and return a message for each that could not run."""
     with limited_by(_sync_limit()):
         until = end_of_limit(session.connection.clock)
         return [
@@ -295,7 +309,7 @@ def _sync_limit() -> TimeLimit:
 
 
 def _log_function(session: Session, log_format: str) -> Callable[[int, str], None]:
-    """Return what reports a text of the exporter, given its level."""
+    """Return a function that reports a message of the exporter, given its log level and text."""
     if log_format == "json":
         return log_as_json().log
     return lambda _level, text: session.out.say(text)
@@ -309,7 +323,7 @@ def _exit_code(written: MetricsWritten) -> ExitCode:
     return ExitCode.OK
 
 
-def _collector(
+def _build_collector(
     session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
 ) -> MetricsCollector:
     connection = session.connection
@@ -332,8 +346,8 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
         clock.sleep(max(0.0, every - (clock.monotonic() - began)))
 
 
-def _publishers(session: Session, contexts: str | None) -> dict[str, MetricPublisher]:
-    """Return the publishers by the label `context`."""
+def _build_publishers(session: Session, contexts: str | None) -> dict[str, MetricPublisher]:
+    """Return a CloudWatch publisher for each context, by the value of the metrics' label `context`."""
     connections = {name: session.elsewhere(name) for name in split_names(contexts)}
     if not connections:
         connections[context_label(session.connection.context.name)] = session.connected(session.connection.settings)
@@ -341,7 +355,10 @@ def _publishers(session: Session, contexts: str | None) -> dict[str, MetricPubli
 
 
 def _publish(publishers: Mapping[str, MetricPublisher], collection: MetricsCollection) -> int:
-    """Publish each cluster in its own region; returns the number of values, or raises the first error at the end."""
+    """Publish each cluster's values in its own region, and return their number.
+
+    A region that fails does not stop the others; the first error is raised at the end.
+    """
     if not publishers:
         return 0
     published = 0

@@ -1,4 +1,9 @@
-"""`metrics rules`, `dashboard`, `container` and `cronjob`: the files that a monitoring system needs."""
+"""The commands `metrics rules`, `dashboard`, `container` and `cronjob`, which print files for monitoring.
+
+They give alert rules for Prometheus (or alarms for CloudWatch), a Grafana dashboard, a Containerfile for the exporter,
+and a Kubernetes CronJob that runs `sync check`. Nothing is deployed: each command prints its text, or writes it with
+`--out`.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +42,7 @@ _ALARMS = rb'\{\s*"Description": "CloudHSM alarms of hsmctl"'
 _FILE = FileKind(
     earlier=b"|".join((_RULES, _ALARMS, _DASHBOARD, _TARGETS, rb"# In a checkout of hsmctl", _JOB)), mode=0o644
 )
+"""The kind of output file. An existing file is replaced only if it begins like one that these commands write."""
 OUT = click.option("--out", metavar="FILE", type=OutputPath(_FILE, dir_okay=False), help="Write or replace this file.")
 _CONTAINER = """\
 # In a checkout of hsmctl: hsmctl metrics container | docker build --tag hsmctl --file - .
@@ -176,7 +182,7 @@ def print_rules(
     if runbook is not None and not _is_url_without_anchor(runbook):
         raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
     if sns_topic is not None:
-        cluster_ids = _alarmed_clusters(session, sns_topic, clusters)
+        cluster_ids = _clusters_for_alarms(session, sns_topic, clusters)
         template = alarm_template(cluster_ids, sns_topic, sync_max_age, runbook or "hsmctl help runbook")
         text = indented(session.out.runnable(template)) + "\n"
         return show_file(session, text, out, warnings=_template_warnings(text, out))
@@ -188,6 +194,7 @@ def print_rules(
 
 
 def _template_warnings(text: str, out: Path | None) -> tuple[str, ...]:
+    """Return a warning if the template is too large for CloudFormation to take without S3."""
     size = len(text.encode())
     if size <= LARGEST_DIRECT_TEMPLATE:
         return ()
@@ -196,8 +203,11 @@ def _template_warnings(text: str, out: Path | None) -> tuple[str, ...]:
     return (f"the template has {size:,} bytes, and above {LARGEST_DIRECT_TEMPLATE:,} it must go through S3: " + deploy,)
 
 
-def _alarmed_clusters(session: Session, topic_arn: str, names: Sequence[str]) -> list[str]:
-    """Return the ids of the clusters; fail if their alarms could not be deployed, or not notify the topic."""
+def _clusters_for_alarms(session: Session, topic_arn: str, names: Sequence[str]) -> list[str]:
+    """Return the ids of the clusters to create alarms for: those named, or else all.
+
+    Raises an error if the topic is unusable for alarms in this region, or there are no or too many clusters.
+    """
     topic = re.fullmatch(r"arn:aws[a-z-]*:sns:([a-z0-9-]+):\d{12}:[\w-]{1,256}", topic_arn, re.ASCII)
     if not topic:
         raise UsageError("--sns-topic", "it is not the ARN of a standard SNS topic", AwsCommand("sns list-topics"))
@@ -255,7 +265,7 @@ def print_cronjob(
     if storage_class is not None:
         if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", storage_class):
             raise UsageError("--storage-class", "it is not the name of a storage class", "kubectl get storageclass")
-        class_line = f"storageClassName: {_yaml(storage_class)}"
+        class_line = f"storageClassName: {_to_yaml(storage_class)}"
     selection = _job_selection(session)
     arguments = [*selection, "sync", "check", "--require-keys"]
     if cluster:
@@ -269,11 +279,11 @@ def print_cronjob(
         name=name,
         upgrade=_UPGRADE.format(name=older_name) if older_name != name else "",
         storage_class=class_line,
-        schedule=_yaml(schedule),
-        image=_yaml(image),
-        script=_yaml(_JOB_SCRIPT),
+        schedule=_to_yaml(schedule),
+        image=_to_yaml(image),
+        script=_to_yaml(_JOB_SCRIPT),
         # Kubernetes expands $(NAME) in arguments, and reads $$ as $.
-        arguments=_yaml([re.sub(r"\$(?=[$(])", "$$", word) for word in arguments]),
+        arguments=_to_yaml([re.sub(r"\$(?=[$(])", "$$", word) for word in arguments]),
     )
     return show_file(session, text, out)
 
@@ -286,7 +296,10 @@ def _has_tokens(session: Session) -> bool:
 
 
 def _job_selection(session: Session) -> list[str]:
-    """Return the options of a job, with the context and region that are only defaults here."""
+    """Return the global options that make the job use this command's context, profile and region.
+
+    A context or region that is only a default on this machine is written out, because the job lacks that default.
+    """
     words = context_words(session)
     with suppress(HsmctlError):  # the context may exist only in the job's Secret
         context = load(session.flags, session.environ).context
@@ -299,7 +312,10 @@ def _job_selection(session: Session) -> list[str]:
 
 
 def _job_name(selection: Sequence[str]) -> str:
-    """Name the job. A digest keeps names apart that differ only in what Kubernetes does not allow."""
+    """Return the CronJob's name for these options and cluster.
+
+    A hash keeps names apart that differ only in characters which Kubernetes does not allow.
+    """
     if not selection:
         return _JOB_NAME
     suffix = "-" + sha256(json.dumps(selection).encode()).hexdigest()[:8]
@@ -311,8 +327,8 @@ def _kubernetes_name(text: str, length: int) -> str:
     return re.sub(r"[^a-z0-9]+", "-", text.lower())[:length].rstrip("-")
 
 
-def _yaml(value: str | list[str]) -> str:
-    """Write a value as JSON in ASCII, but without surrogate pairs, which YAML does not have."""
+def _to_yaml(value: str | list[str]) -> str:
+    r"""Return a value as YAML: JSON in ASCII, but with `\U` escapes, because YAML has no surrogate pairs."""
     text = json.dumps(value, ensure_ascii=False)
     if re.search(r"[\ud800-\udfff]", text):
         raise UsageError("a name or an option", "it is not valid UTF-8", "correct it")
@@ -322,7 +338,7 @@ def _yaml(value: str | list[str]) -> str:
 def show_file(
     session: Session, text: str, out: Path | None, code: int = ExitCode.OK, warnings: tuple[str, ...] = ()
 ) -> int:
-    """Print a text, or write it in one step to a file that everybody can read."""
+    """Print a text, or write it atomically to `out`, readable by everybody. Return the exit code."""
     if out is None:
         return session.show_local(FILE, MonitoringFile(text, None), code=code, warnings=warnings)
     # A link is followed, so that its target is replaced; /dev/stdout and its like must stay as they are.
@@ -337,15 +353,15 @@ def _is_url_without_anchor(text: str) -> bool:
     return bool(re.fullmatch(r"https?://[^\s#{}]+", text)) and text.isascii() and text.isprintable()
 
 
-def _lines(shown: MonitoringFile, _: Page) -> list[str]:
-    if shown.file:
-        return [f"Wrote {shown.file}"]
-    return shown.text.splitlines()
+def _lines(document: MonitoringFile, _: Page) -> list[str]:
+    if document.file:
+        return [f"Wrote {document.file}"]
+    return document.text.splitlines()
 
 
-def _names(shown: MonitoringFile) -> list[str]:
-    if shown.file:
-        return [shown.file]
+def _names(document: MonitoringFile) -> list[str]:
+    if document.file:
+        return [document.file]
     return []
 
 

@@ -1,4 +1,9 @@
-"""Turns the options that `status` and `metrics` share into a reader for each region."""
+"""Turns the options that `status` and `metrics` share into a reader for each region.
+
+`--contexts` and `--regions` can select several accounts and regions. Each combination gets a `RegionReader` with two
+functions: one returns the status of its clusters, and one its *unfinished work* (interrupted operations, and what
+restore tests left behind). `read_regions` then calls them all in parallel.
+"""
 
 from __future__ import annotations
 
@@ -29,44 +34,50 @@ def region_readers(
     clusters: bool = True,
     every_check: bool = False,
 ) -> list[RegionReader]:
-    """Return a reader for each region to check in each context: those named, all, or the context's own.
+    """Return a reader for each selected region of each selected context.
 
-    Without `clusters` only the unfinished work is read that the probe of no cluster shows. With `every_check`,
-    keys and client hosts are checked too; passwords are asked for now, for the context's own region.
+    Args:
+        regions: The value of --regions: names separated by commas, or `all`; None for each context's own region.
+        contexts: The value of --contexts; None for the current context.
+        clusters: False for `--probe-only`, where Prometheus probes each cluster separately. Then only the unfinished
+            work is read that belongs to no probed cluster.
+        every_check: Whether to check keys and client hosts too (`--all`). Passwords are prompted for now, and only if
+            no region is named.
     """
     connections = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.connection}
     readers = []
     for context, connection in connections.items():
         for region in _region_names(connection, regions):
-            regional = connection
+            regional_connection = connection
             if region:
-                regional = session.in_region(connection, region)
-            account = regional.account  # made here, not in the worker threads
+                regional_connection = session.in_region(connection, region)
+            account = regional_connection.account  # made here, not in the worker threads
             if session.reads_once:
                 account.keep_answers()
-            finder = regional.use(UnfinishedWorkFinder)
-            look: Callable[[], tuple[ClusterStatus, ...]]
+            finder = regional_connection.use(UnfinishedWorkFinder)
+            read_statuses: Callable[[], tuple[ClusterStatus, ...]]
             if clusters:
                 if options.reach and not region:  # the clients are in the context's own region
-                    regional.use(NetCollector).read_ahead()
-                look = partial(regional.use(StatusChecks).look, options)
+                    regional_connection.use(NetCollector).read_ahead()
+                read_statuses = partial(regional_connection.use(StatusChecks).look, options)
                 if every_check:
-                    look = _every_check(session, regional, options, may_prompt=not region)
-                unfinished = partial(finder.read, options.seconds)
+                    read_statuses = _prepare_every_check(session, regional_connection, options, may_prompt=not region)
+                read_unfinished = partial(finder.read, options.seconds)
             else:
-                look = tuple
-                unfinished = partial(finder.beside_probes, options.seconds)
+                read_statuses = tuple
+                read_unfinished = partial(finder.beside_probes, options.seconds)
             flags = replace(session.shell_flags, region=region or session.flags.region)
             if context:
                 flags = replace(flags, context=context, lab=False)
-            shell_context = shell_context_of(regional.context, flags)
-            readers.append(RegionReader(context, account.region, look, unfinished, shell_context))
+            shell_context = shell_context_of(regional_connection.context, flags)
+            readers.append(RegionReader(context, account.region, read_statuses, read_unfinished, shell_context))
     return readers
 
 
-def _every_check(
+def _prepare_every_check(
     session: Session, connection: Connection, options: StatusOptions, *, may_prompt: bool
 ) -> Callable[[], tuple[ClusterStatus, ...]]:
+    """Prompt for missing passwords if that is allowed, and return the function that runs `status --all`."""
     from hsmctl.status.every_check import EveryCheck  # a plain status starts without the sync check's modules
 
     checks = connection.use(EveryCheck)

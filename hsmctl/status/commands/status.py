@@ -1,4 +1,9 @@
-"""`status`: read the health of clusters and show it, worst first."""
+"""The command `hsmctl status`, which shows the health of clusters, worst first.
+
+It reads all selected regions in parallel within one time limit, builds the answer with `status_document.py`, and prints
+it with `status_view.py`. The judging is done in `rules/status.py`. The command's function is called `noun`, because the
+command tree looks for that name in the module of each top-level command.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +93,7 @@ def noun(
         raise
     results = read_regions(readers, session.without_context.clock, seconds + GRACE_SECONDS)
     shown = status_document(results, host=host, every_check=every_check)
-    session.out.risk = _risks(results)
+    session.out.risk = _takeover_warning(results)
     names = dict.fromkeys(result.region.name for result in results)
     if not (shown.clusters or shown.unread or shown.unfinished):
         locations = session.locations((reader.context, reader.name) for reader in readers)
@@ -103,13 +108,14 @@ def noun(
 
 
 def _advise_client_host(session: Session) -> None:
+    """Suggest configuring a client host if there is none, because `--all` needs one."""
     context = session.connection.context
     if not (has_client_host(context) or context.conveniences.hsms_are_tokens):
         session.out.advise("for --all, " + client_hint(context, "host"))
 
 
-def _risks(results: Sequence[RegionStatus]) -> str:
-    """Return the sentences about the clusters that are open to takeover."""
+def _takeover_warning(results: Sequence[RegionStatus]) -> str:
+    """Return a warning about the clusters that anyone could take over because they are not activated; or ""."""
     risks: list[str] = []
     for result in results:
         if isinstance(result.outcome, Ok):
@@ -118,7 +124,7 @@ def _risks(results: Sequence[RegionStatus]) -> str:
 
 
 def _say_unfinished(session: Session, seconds: float) -> None:
-    """Name the operations on tokens and hosts in a context without AWS."""
+    """Print the interrupted operations when AWS is not configured; those on tokens and hosts do not need it."""
     with suppress(HsmctlError):
         for work in session.connection.use(UnfinishedWorkFinder).read(seconds):
             if work.state is WorkState.INTERRUPTED:

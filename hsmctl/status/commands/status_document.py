@@ -1,4 +1,12 @@
-"""Builds the answer of `status`, which JSON shows as it is and `status_view.py` turns into text."""
+"""Builds the answer of `hsmctl status` from the results of all regions.
+
+`-o json` prints these dataclasses as they are, so their field names are a public format; `status_view.py` turns them
+into text. A *finding* is one `Problem` of a cluster, or with the severity ok a check that passed. A *drill* is a
+restore test.
+
+The answer also says what was not checked, so that "No problems" is not read as more than it is. For example, without
+`--all` the keys are only counted, not listed.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +35,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusFindingRow:
-    """Holds one statement about a cluster."""
+    """One problem of a cluster, or one check that passed."""
 
     topic: str
     """state, hsm, zones, keys, users, kms, backup, reach, certificate, capacity, type, hold or operation."""
@@ -36,16 +44,19 @@ class StatusFindingRow:
     severity: str
     """critical, unknown, warning, pending or ok."""
     brief: str
+    """Two or three words for the cell of a table."""
     says: str
+    """The finding as a sentence."""
     grade: str | None
     """How it is known; null if the finding is that something is unknown."""
     at: datetime | None
     """Time of the data, if it is not current."""
     way_out: str | None
+    """The next step, if a script may run it without a person's decision."""
     hsms: tuple[str, ...] = ()
     """The HSMs on which a key or user is wrong, if they can be named."""
     certainty: str | None = None
-    """How well these are known: certain, probable, candidates or unknown."""
+    """How sure `hsms` is: certain, probable, candidates or unknown."""
     since: datetime | None = None
     """The earliest time at which it is known to have been wrong."""
     effect: str | None = None
@@ -61,7 +72,7 @@ class StatusFindingRow:
     caution: str | None = None
     """What must not be done."""
     part_of: int | None = None
-    """The position among the cluster's findings, from 0, of the one that it follows from."""
+    """The index, among the cluster's findings, of the one that causes this one; null if there is none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,7 +147,7 @@ class UnfinishedRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusShown:
-    """Status of clusters, worst first."""
+    """The whole answer of `status`: the worst severity, a summary sentence, and the clusters, worst first."""
 
     severity: str
     says: str
@@ -147,7 +158,7 @@ class StatusShown:
     unread: tuple[UnreadRegionRow, ...]
     """Regions that could not be listed."""
     not_asked: str | None = None
-    """What this run did not ask, and what asks it; null if there is nothing."""
+    """What this run did not check, and the option that checks it; null if nothing was left out."""
     unfinished: tuple[UnfinishedRow, ...] = ()
 
 
@@ -181,29 +192,29 @@ def status_document(results: Sequence[RegionStatus], *, host: bool, every_check:
         severities.append(StatusSeverity.UNKNOWN)
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
-        says=_summary(causes, len(statuses), [region.place for region in unread], errors),
+        says=_summary_sentence(causes, len(statuses), [region.place for region in unread], errors),
         exit=exit_code([status for _, status in statuses], errors, work_problems),
         counts=counts,
         clusters=tuple(_with_region_commands(region, _cluster_row(region, status)) for region, status in statuses),
         unread=unread,
-        not_asked=_not_asked([status for _, status in statuses], host=host, every_check=every_check) or None,
+        not_asked=_skipped_checks_note([status for _, status in statuses], host=host, every_check=every_check) or None,
         unfinished=tuple(unfinished),
     )
 
 
-def _not_asked(statuses: Sequence[ClusterStatus], *, host: bool, every_check: bool) -> str:
-    """Say what this run has left out, without a final period; empty if nothing."""
+def _skipped_checks_note(statuses: Sequence[ClusterStatus], *, host: bool, every_check: bool) -> str:
+    """Return the sentences about what this run did not check, without a final period; empty if nothing."""
     if not statuses:
         return ""
-    kinds = {kind for status in statuses if status.facts for kind in unread_kinds(status.facts)}
+    unread_certificate_kinds = {kind for status in statuses if status.facts for kind in unread_kinds(status.facts)}
     if every_check:
         sentences = [_unlisted_keys_note(statuses)]
-        if kinds:
-            names = kinds_text(kind for kind in CertificateKind if kind in kinds)
+        if unread_certificate_kinds:
+            names = kinds_text(kind for kind in CertificateKind if kind in unread_certificate_kinds)
             sentences.append(f"Never read {names} (see -o wide)")
         return ". ".join(filter(None, sentences))
     skipped = "the set-up of client hosts" if host else "client hosts"
-    if kinds:
+    if unread_certificate_kinds:
         skipped += " and some certificates"
     only_counted = "keys" if host else "keys and users"
     last_sentence = f"Skipped {skipped}, and only counted {only_counted} (add --all)"
@@ -225,14 +236,21 @@ def _stopped_host_notes(statuses: Sequence[ClusterStatus]) -> Iterator[str]:
 
 
 def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
-    """Name the keys that not even a sync check lists. A listing that has failed is a problem of its own."""
+    """Return sentences about the keys that even `--all` only counted.
+
+    A listing that was tried and failed is not mentioned, because it is a problem of its own.
+    """
     unserved_ids = []
     owners: set[str] = set()
     for evidence in _evidence_of(statuses):
         if evidence.users is None:
             unserved_ids.append(evidence.cluster_id)
         if not (evidence.key_scope and evidence.key_scope.complete):
-            owners.update(other.user for other in evidence.unlisted if other.accepted or not other.has_failed)
+            owners.update(
+                unlisted_owner.user
+                for unlisted_owner in evidence.unlisted
+                if unlisted_owner.accepted or not unlisted_owner.has_failed
+            )
     sentences = []
     if owners:
         sentences.append(f"The keys of {owner_names(owners)} were only counted")
@@ -261,7 +279,7 @@ def _unfinished_row(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow
     )
 
 
-def _summary(
+def _summary_sentence(
     counts: Counter[StatusSeverity], clusters: int, unread: Sequence[str], errors: Sequence[HsmctlError]
 ) -> str:
     """Name the unreadable regions and count the problems: `1 critical problem, 2 warnings in 3 clusters`."""

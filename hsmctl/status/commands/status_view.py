@@ -1,4 +1,11 @@
-"""Shows the answer of `status` as text for people and as a result for monitoring systems."""
+"""Formats the answer of `hsmctl status` as text for people, and as a result for Nagios and similar systems.
+
+The input is the `StatusShown` of `status_document.py`. A healthy answer is one line. Otherwise the default output has
+one paragraph for each cause, with its next step; `-o wide` adds passed checks, certificates and evidence.
+
+Findings that have one cause are merged. For example, if CloudWatch is denied, HSM health and key counts are both
+unknown, but the operator reads one problem.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +39,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC,
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""
 _CURRENT = timedelta(minutes=5)
-"""What was seen so recently is shown without its age."""
+"""A finding whose data is newer than this is shown without its age."""
 _TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
 _TITLES = {StatusTopic.REACH: "NETWORK"}
 _UNREAD_SUBJECTS = {"health": "HSM health", "control": "key counts", "reach": "network access"}
+"""Words for people, by the `about` of a finding which says that something could not be read."""
 
 
 def _finding_symbol(row: StatusFindingRow) -> Mark:
@@ -55,10 +63,12 @@ def _all_findings(shown: StatusShown) -> list[_ClusterFinding]:
 
 
 def _is_noteworthy(finding: StatusFindingRow) -> bool:
+    """Return whether the default output shows a finding: it is not ok, or says that the cluster is parked."""
     return finding.severity != StatusSeverity.OK or finding.cause == Cause.PARKED
 
 
 def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
+    """Yield the lines of the text output."""
     sign = StatusSeverity(shown.severity).mark
     listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
     if shown.severity == StatusSeverity.OK and shown.clusters and not listed:
@@ -70,7 +80,7 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
         yield from _cluster_table(shown.clusters, page)
     if page.wide and listed:
         yield ""
-        yield from _finding_table(listed, page, alone=len(shown.clusters) == 1)
+        yield from _finding_table(listed, page, is_single_cluster=len(shown.clusters) == 1)
     if page.wide:
         for cluster in shown.clusters:
             yield from _certificate_lines(cluster, page)
@@ -105,7 +115,10 @@ def _certificate_lines(cluster: ClusterStatusRow, page: Page) -> Iterator[str]:
 
 
 def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
-    """Yield one problem for each cause. A name need only be unique among the clusters of the answer."""
+    """Yield a paragraph for each cause in each cluster, then for unfinished work and unreadable regions.
+
+    Clusters are called by their names if these are unique within the answer.
+    """
     names = ClusterNames({row.cluster_id: row.name or "" for row in shown.clusters}, is_complete=True)
     for cluster in shown.clusters:
         for findings in _group_by_cause(cluster, wide=page.wide):
@@ -122,7 +135,11 @@ def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
 
 
 def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[StatusFindingRow]]:
-    """Group the noteworthy findings of a cluster by cause; each group begins with the one that stands for it."""
+    """Group the noteworthy findings of a cluster by cause; each group begins with its main finding.
+
+    A consequence goes with the finding that causes it. Findings with the same error are one group, and so are missing
+    metrics of one severity. Unless the output is wide, so are keys that are missing on the same HSMs.
+    """
     groups: dict[Hashable, list[StatusFindingRow]] = {}
     for finding in filter(_is_noteworthy, cluster.findings):
         first = finding if finding.part_of is None else cluster.findings[finding.part_of]
@@ -169,7 +186,10 @@ def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemTe
 
 
 def _times_note(finding: StatusFindingRow, page: Page) -> str:
-    """Say since when a finding holds and how old that knowledge is, unless its sentence does. Only wide has both."""
+    """Return a note such as " (seen 2 h ago)" about how long a finding has lasted or how old its data is.
+
+    Only wide output has both. A time that the finding's sentence already gives is left out.
+    """
     since = finding.at if finding.cause == Cause.HELD else finding.since
     seen_at = finding.at
     if finding.cause in (Cause.HELD, Cause.TOO_OLD) or finding.brief == "unresolved":
@@ -240,11 +260,11 @@ def _cluster_symbol(row: ClusterStatusRow) -> Mark:
     return StatusSeverity(row.severity).mark
 
 
-def _finding_table(rows: Sequence[_ClusterFinding], page: Page, *, alone: bool) -> list[str]:
-    """Return the table of findings; it does not name the cluster if that is `alone`."""
+def _finding_table(rows: Sequence[_ClusterFinding], page: Page, *, is_single_cluster: bool) -> list[str]:
+    """Return the table of findings. `is_single_cluster` leaves out the cluster's id."""
 
     def cluster_cell(row: _ClusterFinding) -> str:
-        return "" if alone else row.cluster.cluster_id
+        return "" if is_single_cluster else row.cluster.cluster_id
 
     def age_cell(row: _ClusterFinding) -> str:
         if row.finding.at is None:
@@ -270,7 +290,7 @@ def _monitoring_result(shown: StatusShown) -> Check:
         "hsms": sum(row.hsms_total for row in shown.clusters),
         **{severity: shown.counts[severity] for severity in ("critical", "warning", "unknown")},
     }
-    cases = [_case(cluster, finding) for cluster, finding in _all_findings(shown)]
+    cases = [_finding_case(cluster, finding) for cluster, finding in _all_findings(shown)]
     cases += [_work_case(work) for work in shown.unfinished]
     cases += [Case(labels={"place": region.place}, level=Level.UNKNOWN, says=region.why) for region in shown.unread]
     return Check(level=StatusSeverity(shown.severity).level, says=_monitoring_line(shown), figures=figures, cases=cases)
@@ -287,7 +307,7 @@ def _monitoring_line(shown: StatusShown) -> str:
         elif finding.severity not in (StatusSeverity.OK, StatusSeverity.PENDING):
             problems.append(text)
     problems += [f"{region.place}: {region.why}" for region in shown.unread]
-    unfinished += map(_work_says, shown.unfinished)
+    unfinished += map(_work_sentence, shown.unfinished)
 
     details = [*problems[:_MAX_NAMED], *unfinished]
     if len(problems) > _MAX_NAMED:
@@ -300,7 +320,8 @@ def _monitoring_line(shown: StatusShown) -> str:
     return line
 
 
-def _case(row: ClusterStatusRow, finding: StatusFindingRow) -> Case:
+def _finding_case(row: ClusterStatusRow, finding: StatusFindingRow) -> Case:
+    """Convert a finding to one labelled result for a monitoring system."""
     labels = {"cluster": row.cluster_id, "region": row.region, "topic": finding.topic, "about": finding.about or ""}
     if row.context:
         labels["context"] = row.context
@@ -321,7 +342,7 @@ def _sentence_with_command(finding: StatusFindingRow) -> str:
     return finding.says
 
 
-def _work_says(work: UnfinishedRow) -> str:
+def _work_sentence(work: UnfinishedRow) -> str:
     if work.way_out:
         return f"{work.says}: {work.way_out}"
     return work.says
@@ -331,10 +352,10 @@ def _work_case(work: UnfinishedRow) -> Case:
     labels = {"cluster": "", "region": work.region, "topic": str(StatusTopic.OPERATION), "about": work.about}
     if work.context:
         labels["context"] = work.context
-    return Case(labels=labels, level=StatusSeverity(work.severity).level, says=_work_says(work))
+    return Case(labels=labels, level=StatusSeverity(work.severity).level, says=_work_sentence(work))
 
 
-def _troubled_cluster_ids(shown: StatusShown) -> list[str]:
+def _ids_of_clusters_with_problems(shown: StatusShown) -> list[str]:
     return [row.cluster_id for row in shown.clusters if row.severity != StatusSeverity.OK]
 
 
@@ -342,7 +363,7 @@ VIEW: View[StatusShown] = View(
     schema="status@1",
     document=StatusShown,
     lines=_lines,
-    names=_troubled_cluster_ids,
+    names=_ids_of_clusters_with_problems,
     items=lambda shown: shown.clusters,
     check=_monitoring_result,
 )

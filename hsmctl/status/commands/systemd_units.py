@@ -1,4 +1,9 @@
-"""`metrics unit`: systemd units that collect metrics with minimal rights."""
+"""The command `metrics unit`, which prints systemd units that collect metrics with minimal rights.
+
+By default these are a one-shot service that runs `metrics write` and a timer that starts it; with `--serve`, one
+long-running service for `metrics serve`. Nothing is installed. The command refuses paths and options with which the
+service could not start, because that would otherwise show only later, in the system's log.
+"""
 
 from __future__ import annotations
 
@@ -26,10 +31,11 @@ _FILE = Path("/var/lib/prometheus/node-exporter/hsmctl.prom")
 _NAME = "hsmctl-metrics"
 _USER = "hsmctl"
 _WITHOUT_HOME = (None, "nobody")
+"""The values of --user for which the service has no home folder, and reads its settings from /etc/hsmctl."""
 _CREDENTIALS = ("password", "ssh-key")
 _HOMES = ("/home", "/root", "/run/user")
 """What ProtectHome=yes hides."""
-_HARDENED = """\
+_HARDENING_SETTINGS = """\
 NoNewPrivileges=yes
 CapabilityBoundingSet=
 ProtectSystem=strict
@@ -67,6 +73,7 @@ class UnitOptions:
     """The options of the units."""
 
     command: str
+    """The value of ExecStart, quoted for systemd."""
     writes: Path | None
     """The metrics file; None if they are only served or published."""
     serves: bool
@@ -126,9 +133,9 @@ def print_units(
     writes_file = not serve and (typed("file") or not cloudwatch)
     metrics_file = file if writes_file else None
     if user in _WITHOUT_HOME:
-        _check_readable(Path(sys.argv[0]))
+        _check_outside_home(Path(sys.argv[0]))
         if metrics_file:
-            _check_readable(metrics_file)
+            _check_outside_home(metrics_file)
     verb_words = _verb_words(metrics_file, every, sync_every, serve=serve)
     if cloudwatch:
         verb_words.append("--cloudwatch")
@@ -140,20 +147,20 @@ def print_units(
         raise UsageError("a name or an option", "it has a control character", "remove it")
     _check_names(program, metrics_file, user)
     # systemd expands variables in the arguments, but not in the path of the program.
-    command = " ".join([_word(program), *(_word(word.replace("$", "$$")) for word in arguments)])
+    command = " ".join([_quote_word(program), *(_quote_word(word.replace("$", "$$")) for word in arguments)])
     unit_options = UnitOptions(command=command, writes=metrics_file, serves=serve, every=every, user=user)
-    units: tuple[UnitFile, ...] = (_service(unit_options),)
+    units: tuple[UnitFile, ...] = (_service_unit(unit_options),)
     if not serve:
-        units += (_timer(unit_options),)
+        units += (_timer_unit(unit_options),)
     if out is not None:
-        _write(out, units)
+        _write_units(out, units)
         if session.out.format is Format.TABLE:
             session.out.say(f"Wrote {' and '.join(unit.name for unit in units)} to {out}")
     return session.show_local(UNIT, units)
 
 
-def _word(text: str) -> str:
-    """One word of a setting, quoted as systemd.syntax(7) says; `%` would begin a specifier."""
+def _quote_word(text: str) -> str:
+    """Quote one word of a setting as systemd.syntax(7) requires; `%` is doubled, because it begins a specifier."""
     if not re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
         text = '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
     return text.replace("%", "%%")
@@ -175,7 +182,7 @@ def _check_names(program: str, file: Path | None, user: str | None) -> None:
 
 
 def _check_options(words: list[str]) -> None:
-    """Refuse options now with which the service would not start."""
+    """Parse the service's arguments with the real command now, so that a wrong option fails here."""
     noun = click.get_current_context().parent
     if noun is None or not isinstance(noun.command, click.Group):
         return
@@ -184,7 +191,7 @@ def _check_options(words: list[str]) -> None:
         command.make_context(verb_name, arguments, parent=noun)
 
 
-def _check_readable(path: Path) -> None:
+def _check_outside_home(path: Path) -> None:
     """Refuse what is in a home folder: a service that runs as its own user cannot read or write there.
 
     Raises:
@@ -197,7 +204,7 @@ def _check_readable(path: Path) -> None:
 
 
 def context_words(session: Session) -> list[str]:
-    """The options that choose this context in another environment."""
+    """Return the global options that select this command's context, profile and region in another environment."""
     flags = session.flags
     context = flags.context
     if not (context or flags.lab):
@@ -212,7 +219,7 @@ def context_words(session: Session) -> list[str]:
 
 
 def check_publishing_interval(every: float, *, probe_only: bool) -> None:
-    """Refuse options with which the alarms would lack data."""
+    """Refuse options with which `--cloudwatch` would publish too seldom, or not at all, for its alarms."""
     if probe_only:
         raise UsageError("--cloudwatch", "--probe-only collects no cluster by itself", "leave out --probe-only")
     if every > PERIOD_SECONDS:
@@ -220,6 +227,7 @@ def check_publishing_interval(every: float, *, probe_only: bool) -> None:
 
 
 def _verb_words(metrics_file: Path | None, every: float, sync_every: float, *, serve: bool) -> list[str]:
+    """Return the arguments after `hsmctl metrics` in the service's command line."""
     words = ["serve", "--every", f"{every:g}s"] if serve else ["write"]
     if metrics_file:
         words.append(str(metrics_file))
@@ -230,7 +238,7 @@ def _verb_words(metrics_file: Path | None, every: float, sync_every: float, *, s
     return words
 
 
-def _service(options: UnitOptions) -> UnitFile:
+def _service_unit(options: UnitOptions) -> UnitFile:
     service_type = "simple" if options.serves else "oneshot"
     protect_home = "yes" if options.user in _WITHOUT_HOME else "read-only"
     lines = [
@@ -246,19 +254,19 @@ def _service(options: UnitOptions) -> UnitFile:
         "# On a client host, cloudhsm-cli writes its log here.",
         "ReadWritePaths=-/opt/cloudhsm/run",
     ]
-    hardening = _HARDENED.format(home=protect_home).splitlines()
+    hardening = _HARDENING_SETTINGS.format(home=protect_home).splitlines()
     if options.serves:
         lines += ["Restart=on-failure", "RestartSec=10s", *hardening]
         lines += ["", "[Install]", "WantedBy=multi-user.target"]
     else:  # its timer starts it
         if options.writes:
-            lines.append(f"ReadWritePaths={_word(str(options.writes.parent))}")
+            lines.append(f"ReadWritePaths={_quote_word(str(options.writes.parent))}")
         lines += ["TimeoutStartSec=3900", *hardening]
     return UnitFile(name=f"{_NAME}.service", text="\n".join(lines) + "\n")
 
 
 def _user_settings(options: UnitOptions) -> list[str]:
-    """The user, and the folders of its configuration and state (journal and locks).
+    """Return the lines that set the service's user, and the folders of its configuration and state.
 
     With --serve, systemd makes a temporary user for each run. A service that writes a file needs a permanent user,
     which can be given access to the folder.
@@ -274,14 +282,17 @@ def _user_settings(options: UnitOptions) -> list[str]:
 
 
 def _credential_settings() -> Iterator[str]:
-    """SetCredential is the default for a file that does not exist; without it the service would not start."""
+    """Yield the lines that pass root's optional password file and SSH key to the service.
+
+    SetCredential supplies a default for a file that does not exist; without it the service would not start.
+    """
     yield f"# Optional files of root. In config.toml and ssh_config, they are /run/credentials/{_NAME}.service/NAME."
     for name in _CREDENTIALS:
         yield f"LoadCredential={name}:/etc/hsmctl/{name}"
         yield f"SetCredential={name}:\\n"
 
 
-def _timer(options: UnitOptions) -> UnitFile:
+def _timer_unit(options: UnitOptions) -> UnitFile:
     lines = [
         "[Unit]",
         "Description=Collect the status of CloudHSM clusters regularly",
@@ -297,7 +308,7 @@ def _timer(options: UnitOptions) -> UnitFile:
     return UnitFile(name=f"{_NAME}.timer", text="\n".join(lines) + "\n")
 
 
-def _write(folder: Path, units: Sequence[UnitFile]) -> None:
+def _write_units(folder: Path, units: Sequence[UnitFile]) -> None:
     """Write the unit files; existing files are never replaced.
 
     Raises:

@@ -1,4 +1,9 @@
-"""`metrics targets`, and the probes that it shares with `metrics serve`."""
+"""The command `metrics targets`, and the set-up of probes that it shares with `metrics serve`.
+
+For a large fleet, Prometheus scrapes each cluster as a target of its own: a *probe* of `/probe?cluster=ID` on one of
+several exporters. This command prints these targets for Prometheus's file discovery. A *place* is one region of one
+context.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +31,9 @@ from hsmctl.status.status import StatusOptions
 
 ADDRESS = "127.0.0.1:9555"
 RATE = 10
-"""Requests a second, by default; CloudHSM documents no limit."""
+"""The default number of requests per second to each AWS service; CloudHSM documents no limit."""
 _BACKUP_PAGES = 4
-"""Requests for the backups of each cluster that must fit into the time limit of a batch."""
+"""The requests to allow for each cluster's backups. It limits a batch to what fits into the time limit."""
 REGIONS = click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
 CONTEXTS = click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="Contexts to check.")
 EXPORTERS = click.option(
@@ -79,7 +84,7 @@ def print_targets(
 
 
 def places_of(session: Session, regions: str | None, contexts: str | None) -> list[Settings]:
-    """The settings of each context in each region: those named, all, or the context's own."""
+    """Return the settings for each selected region of each selected context; by default only the current one."""
     named_regions = list(dict.fromkeys(split_names(regions)))
     connections = [session.elsewhere(name) for name in dict.fromkeys(split_names(contexts))] or [session.connection]
     places = []
@@ -101,7 +106,13 @@ def probes_of(
     every: float,
     rate: float,
 ) -> Probes:
-    """Probes of these places; `rate` counts for all exporters together."""
+    """Build the object that answers probes for these places. Nothing is read until a probe arrives.
+
+    Args:
+        exporters: The value of --exporters.
+        every: The seconds between two readings of a cluster.
+        rate: The requests per second for all exporters together; this one gets an equal share.
+    """
     clock = session.without_context.clock
     addresses = exporter_addresses(exporters)
     own_rate = rate / max(1, len(addresses))
@@ -121,10 +132,9 @@ def probes_of(
 
 
 def exporter_addresses(text: str | None) -> tuple[str, ...]:
-    """The addresses in the value of --exporters, each once.
+    """Return the addresses in the value of --exporters, without duplicates.
 
-    Raises:
-        UsageError: one is not HOST:PORT.
+    Raises UsageError if one is not HOST:PORT.
     """
     addresses = tuple(dict.fromkeys(name.strip() for name in split_names(text)))
     for address in addresses:
@@ -135,6 +145,7 @@ def exporter_addresses(text: str | None) -> tuple[str, ...]:
 
 
 def _paced_reader(session: Session, place: Settings, options: StatusOptions, pacing: Pacing) -> BatchReader:
+    """Return a reader for one region whose requests to AWS wait for their turn in `pacing`."""
     connection = session.connected(place)
     context = place.context
     reader = BatchReader(connection, options)

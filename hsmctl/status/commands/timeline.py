@@ -1,4 +1,9 @@
-"""`timeline`: what happened to a cluster, by whom and from where, from all sources in one list."""
+"""The command `hsmctl timeline`, which lists what happened to a cluster, by whom and from where.
+
+The service `Timelines` merges CloudTrail, the HSMs' audit logs and hsmctl's own journal. This module filters the events
+by importance (`weight`), converts them to the rows of the JSON output, and prints the table. Sources that were not read
+completely are always named, because an empty list would otherwise suggest that nothing happened.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +46,7 @@ class TimelineEventRow:
     says: str
     who: str | None
     who_is_inferred: bool
-    """Whether the user logged in with another session than the one that sent the command."""
+    """Whether `who` is a guess, because the user logged in with another session than the one of the command."""
     key_label: str | None
     """The label of the key, if a listing on this machine has shown it."""
     address: str | None
@@ -59,7 +64,7 @@ class TimelineEventRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceReadRow:
-    """A source that was read."""
+    """One source of events, and whether it was read completely. `found` is the number of its events."""
 
     source: str
     name: str
@@ -75,7 +80,7 @@ class SourceReadRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimelineShown:
-    """Known events of a period, oldest first."""
+    """The answer of `timeline`: the events of a period (`happenings`), oldest first, and the sources (`looked`)."""
 
     cluster_id: str
     since: datetime
@@ -129,11 +134,12 @@ def noun(
     wanted = _least_important(sessions=sessions, alarms=alarms)
     seconds = give_up_at - connection.clock.monotonic()
     timeline = connection.use(Timelines).collect(cluster_id, begin, end, seconds, wanted=wanted)
-    shown = _shown(timeline, sessions=sessions, alarms=alarms)
+    shown = _build_document(timeline, sessions=sessions, alarms=alarms)
     return session.show(VIEW, shown, region=connection.aws.plane.region, code=_exit_code(timeline))
 
 
 def _least_important(*, sessions: bool, alarms: bool) -> Importance:
+    """Return the lowest importance that the options ask for."""
     if alarms:
         return Importance.ALARM
     if sessions:
@@ -142,16 +148,15 @@ def _least_important(*, sessions: bool, alarms: bool) -> Importance:
 
 
 def _cluster_id(session: Session, cluster: str | None) -> str:
-    """The cluster id, after a check that the account is the right one."""
+    """Check that the AWS account is the context's, and return the given cluster, or else the only one."""
     session.check_account(cluster)
     return cluster or session.connection.account.only(None).cluster_id
 
 
 def _exit_code(timeline: Timeline) -> ExitCode:
-    """6 if a source is incomplete; if no AWS source could be read, the code for the reason.
+    """Return 6 if a source is incomplete, or, if no AWS source could be read, the code for the reason.
 
-    Raises:
-        Conflict: no source knows the cluster.
+    Raises Conflict if no source knows the cluster.
     """
     errors = [source.error for source in timeline.looked if source.error]
     aws_sources = [source for source in timeline.looked if source.source is not EventSource.JOURNAL]
@@ -166,7 +171,7 @@ def _exit_code(timeline: Timeline) -> ExitCode:
     return ExitCode.PARTIAL if timeline.unread else ExitCode.OK
 
 
-def _shown(timeline: Timeline, *, sessions: bool, alarms: bool) -> TimelineShown:
+def _build_document(timeline: Timeline, *, sessions: bool, alarms: bool) -> TimelineShown:
     events = [event for event in timeline.happenings if sessions or event.weight is not Importance.SESSION]
     hidden_sessions = len(timeline.happenings) - len(events)
     if alarms:
@@ -177,12 +182,12 @@ def _shown(timeline: Timeline, *, sessions: bool, alarms: bool) -> TimelineShown
         until=timeline.until,
         whole=not timeline.unread,
         left_out=hidden_sessions,
-        happenings=tuple(map(_row, events)),
+        happenings=tuple(map(_event_row, events)),
         looked=tuple(map(_source_row, timeline.looked)),
     )
 
 
-def _row(event: TimelineEvent) -> TimelineEventRow:
+def _event_row(event: TimelineEvent) -> TimelineEventRow:
     return TimelineEventRow(
         at=event.at,
         source=event.source,
@@ -246,7 +251,7 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
 
 
 def _incomplete_sources(sources: Sequence[SourceReadRow]) -> Iterator[str]:
-    """Incomplete sources; those with the same reason are on one line."""
+    """Yield lines about the sources that were not read completely; those with one reason share a line."""
     reasons: dict[tuple[str, str], list[str]] = {}
     for row in sources:
         if not row.whole:
@@ -276,7 +281,7 @@ def _resource_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
 
 
 def _caller_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
-    """The caller's ARN, or only its last part: the user, or the session of a role."""
+    """Return the caller's ARN, or unless `wide` only its last part: the user, or the session of a role."""
     caller = line.first.who or ""
     if not wide:
         caller = shortened(caller.rpartition("/")[2] or caller, _MAX_NAME)

@@ -1,1 +1,1 @@
-"""What status asks of the outside world."""
+"""The adapters of the status area: CloudTrail, CloudWatch, and the files and HTTP server for Prometheus."""

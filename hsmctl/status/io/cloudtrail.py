@@ -1,4 +1,9 @@
-"""CloudTrail's event history (user guide, get-api-logs-using-cloudtrail)."""
+"""Reads CloudTrail's event history with LookupEvents, mainly for `hsmctl timeline`.
+
+That API is slow: it filters by only one attribute, returns 50 events a page, newest first, and allows two requests a
+second. So the number of pages is limited, and each result says whether it is complete. See
+"get-api-logs-using-cloudtrail" in the CloudHSM user guide.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ from hsmctl.status.rules.timeline import CloudTrailEvent
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CloudTrailEvents:
-    """The events that a source returned."""
+    """The result of a lookup, newest first."""
 
     events: Sequence[CloudTrailEvent]
     cut: bool = False
@@ -27,8 +32,8 @@ _CLOUDHSM = "cloudhsm.amazonaws.com"
 _MAX_PAGES = 40
 """Most pages to read, 50 events each: LookupEvents allows two requests per second and account."""
 _FEW_PAGES = 6
-"""Most pages for a lookup that another one can replace."""
-_CHANGES = (
+"""The most pages that a lookup with `if_few` may be expected to need."""
+_CHANGE_EVENT_NAMES = (
     *("DeleteHsm", "CreateHsm", "DeleteCluster", "CreateCluster", "InitializeCluster", "ModifyCluster"),
     *("DeleteBackup", "RestoreBackup", "CopyBackupToRegion", "ModifyBackupAttributes", "BackupDeletedPermanently"),
     *("PutResourcePolicy", "DeleteResourcePolicy", "TagResource", "UntagResource"),
@@ -47,37 +52,42 @@ class AwsCloudTrail(Service):
         self._pages = pages
 
     def of_service(self, since: datetime, until: datetime) -> CloudTrailEvents:
-        """The changes in CloudHSM itself.
+        """Return the CloudHSM events of a period that are not reads.
 
-        A lookup takes one attribute, so changes of CloudHSM cannot be asked for as such. They are found among the
-        changes of all services or among all events of CloudHSM, if these are few; otherwise name by name.
+        A lookup takes one attribute, so "CloudHSM and not read-only" cannot be asked for. This first tries the changes
+        of all services, then all events of CloudHSM. If both are too many, it looks up each event name separately.
 
-        Raises:
-            Denied: IAM does not allow cloudtrail:LookupEvents.
-            Unreachable: CloudTrail did not answer.
+        Raises Denied if IAM does not allow cloudtrail:LookupEvents.
+
+        Raises Unreachable if CloudTrail did not answer.
         """
         for key, value in (("ReadOnly", "false"), ("EventSource", _CLOUDHSM)):
             lookup = self._lookup(key, value, since, until, if_few=True)
             if not lookup.cut:
                 return _changes_of_cloudhsm([lookup])
-        return _changes_of_cloudhsm([self._lookup("EventName", name, since, until) for name in _CHANGES])
+        return _changes_of_cloudhsm([self._lookup("EventName", name, since, until) for name in _CHANGE_EVENT_NAMES])
 
     def of_operation(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
-        """The newest calls of one operation, in any service that has it."""
+        """Return the newest calls of one API operation, in any service that has it."""
         return self._lookup("EventName", name, since, until, if_few=True)
 
     def of_kms(self, since: datetime, until: datetime) -> CloudTrailEvents:
-        """The events of KMS."""
+        """Return the KMS events of a period."""
         return self._lookup("EventSource", "kms.amazonaws.com", since, until)
 
     def of_resource(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
-        """The events that name a resource, such as an interface or a security group."""
+        """Return the events that name a resource, such as a network interface or a security group."""
         return self._lookup("ResourceName", name, since, until)
 
     def _lookup(
         self, key: str, value: str, since: datetime, until: datetime, *, if_few: bool = False
     ) -> CloudTrailEvents:
-        """With `if_few`, it stops as soon as the events so far suggest that the period needs many pages."""
+        """Read the events whose attribute `key` has this value, up to the limit of pages.
+
+        Args:
+            if_few: Whether to give up as soon as the period seems to need many pages. If the first page covers only one
+                hour of 24, for example, the rest is not read, and the result is marked `cut`.
+        """
         request: dict[str, Any] = {
             "LookupAttributes": [{"AttributeKey": key, "AttributeValue": value}],
             "StartTime": since,
@@ -87,7 +97,7 @@ class AwsCloudTrail(Service):
         with translated("cloudtrail:LookupEvents"):
             for count in range(1, self._pages + 1):
                 page = self.aws.client("cloudtrail", self._region).lookup_events(**request)
-                events += map(_event, page["Events"])
+                events += map(_parse_event, page["Events"])
                 if not page.get("NextToken"):
                     return CloudTrailEvents(events=events)
                 if if_few and events:
@@ -106,9 +116,9 @@ def _changes_of_cloudhsm(lookups: Sequence[CloudTrailEvents]) -> CloudTrailEvent
     return CloudTrailEvents(events=events, cut=any(lookup.cut for lookup in lookups))
 
 
-def _event(raw: Mapping[str, Any]) -> CloudTrailEvent:
+def _parse_event(raw: Mapping[str, Any]) -> CloudTrailEvent:
     """Convert a LookupEvents event; its record is JSON text in which almost every field is optional."""
-    record = _record(raw)
+    record = _parse_record(raw)
     identity = record.get("userIdentity") or {}
     by_service = record.get("eventType") == "AwsServiceEvent"
     caller = identity.get("arn") or raw.get("Username") or identity.get("invokedBy") or ""
@@ -129,11 +139,11 @@ def _event(raw: Mapping[str, Any]) -> CloudTrailEvent:
         agent=record.get("userAgent") or "",
         error=error,
         read_only=raw.get("ReadOnly") == "true",
-        mentions=frozenset(_IDS.findall(raw.get("CloudTrailEvent", ""))) | _named(raw),
+        mentions=frozenset(_IDS.findall(raw.get("CloudTrailEvent", ""))) | _resource_names(raw),
     )
 
 
-def _record(raw: Mapping[str, Any]) -> dict[str, Any]:
+def _parse_record(raw: Mapping[str, Any]) -> dict[str, Any]:
     try:
         record = json.loads(raw.get("CloudTrailEvent", "{}"))
     except ValueError:
@@ -141,5 +151,5 @@ def _record(raw: Mapping[str, Any]) -> dict[str, Any]:
     return record if isinstance(record, dict) else {}
 
 
-def _named(raw: Mapping[str, Any]) -> frozenset[str]:
+def _resource_names(raw: Mapping[str, Any]) -> frozenset[str]:
     return frozenset(resource["ResourceName"] for resource in raw.get("Resources", ()) if resource.get("ResourceName"))

@@ -1,4 +1,7 @@
-"""Publishes hsmctl's own metrics."""
+"""Sends hsmctl's own metrics to CloudWatch, for `metrics serve` and `metrics write` with `--cloudwatch`.
+
+`rules/cloudwatch.py` computes the values of each cluster, and defines the alarms on them.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ _MOST_VALUES = 1_000
 
 
 class MetricPublisher(Service):
-    """CloudWatch in the context's account. It dates the values itself, so this machine's clock does not matter."""
+    """Publishes in the context's account. CloudWatch dates the values, so this machine's clock does not matter."""
 
     def publish(self, region: str, metric_data: Sequence[Mapping[str, object]]) -> None:
         """Send the values; raises an HsmctlError if CloudWatch refuses or does not answer."""

@@ -1,6 +1,10 @@
-"""The HTTP server for metrics, with limits for clients that connect and send nothing.
+"""The HTTP server of `metrics serve`, and its pages beside `/metrics`.
 
-The server of `prometheus_client` has no limits: each connection takes a thread and waits forever.
+The server of `prometheus_client` has no limits: a client that connects and sends nothing takes a thread forever.
+`LimitedServer` limits the number of connections and their duration.
+
+`ProbePages` adds `/probe` (the metrics of one cluster or region), `/targets` (Prometheus's HTTP discovery) and
+`/runbook` (the page that alerts link to).
 """
 
 from __future__ import annotations
@@ -33,10 +37,9 @@ SECONDS = 10.0
 
 
 def metrics_server(address: str, port: int, application: Callable[..., Any], seconds: float = SECONDS) -> LimitedServer:
-    """A server for a WSGI application; `running` starts it.
+    """Bind a server for a WSGI application, and return it; its method `running` starts it.
 
-    Raises:
-        OSError: the address cannot be used.
+    Raises OSError if the address cannot be used.
     """
     server_class = LimitedServer6 if ":" in address else LimitedServer
     server = server_class((address, port), _SilentHandler)
@@ -70,7 +73,7 @@ class LimitedServer(ThreadingMixIn, WSGIServer):
             thread.join()
 
     def verify_request(self, request: Any, client_address: Any) -> bool:  # noqa: ANN401, ARG002 - the library's
-        """Whether there is room for one more connection."""
+        """Accept a connection and note its start, or return False if too many are open."""
         if len(self._began) >= self.connections:
             return False
         self._began[request] = time.monotonic()
@@ -83,8 +86,8 @@ class LimitedServer(ThreadingMixIn, WSGIServer):
 
     def service_actions(self) -> None:
         """End the connections that reached the time limit; the library calls this every half second."""
-        latest = time.monotonic() - self.seconds
-        for request in [request for request, began in list(self._began.items()) if began < latest]:
+        cutoff = time.monotonic() - self.seconds
+        for request in [request for request, began in list(self._began.items()) if began < cutoff]:
             if isinstance(request, socket.socket):
                 with suppress(OSError):
                     request.shutdown(socket.SHUT_RDWR)
@@ -94,7 +97,7 @@ class LimitedServer(ThreadingMixIn, WSGIServer):
 
 
 class LimitedServer6(LimitedServer):
-    """The same for IPv6."""
+    """A `LimitedServer` for an IPv6 address."""
 
     address_family = socket.AF_INET6
 
@@ -111,10 +114,11 @@ _TEXT = "text/plain; version=0.0.4; charset=utf-8"
 
 @dataclass(frozen=True, slots=True)
 class ProbePages:
-    """A WSGI application; `rest` answers all other paths."""
+    """A WSGI application for `/probe`, `/targets` and `/runbook`; the application `rest` answers other paths."""
 
     probes: Probes
     exposition: Callable[[Sequence[MetricFamily]], bytes]
+    """Formats metrics as Prometheus's text."""
     rest: WSGIApplication
 
     def __call__(self, environ: WSGIEnvironment, start: StartResponse) -> Iterable[bytes]:
@@ -132,20 +136,21 @@ class ProbePages:
         return [body]
 
     def _page(self, environ: WSGIEnvironment) -> tuple[str, bytes] | None:
+        """Return the content type and body for a request; None if its path is not one of these pages."""
         match environ["PATH_INFO"].rstrip("/"):
             case "/probe":
-                return _TEXT, self.exposition(self.probes.probe(_parameters(environ), _seconds_to_wait(environ)))
+                return _TEXT, self.exposition(self.probes.probe(_query_parameters(environ), _seconds_to_wait(environ)))
             case "/targets":
                 address = environ.get("HTTP_HOST") or f"{environ['SERVER_NAME']}:{environ['SERVER_PORT']}"
                 targets = self.probes.targets(address, _WAIT_SECONDS, again=True)
                 return "application/json", json.dumps(encoded(targets)).encode()
             case "/runbook":
-                return "text/html; charset=utf-8", _runbook().encode()
+                return "text/html; charset=utf-8", _runbook_html().encode()
             case _:
                 return None
 
 
-def _parameters(environ: WSGIEnvironment) -> Mapping[str, str]:
+def _query_parameters(environ: WSGIEnvironment) -> Mapping[str, str]:
     pairs = parse_qsl(environ.get("QUERY_STRING", ""))
     if len(dict(pairs)) < len(pairs):
         raise UsageError("a parameter is given twice", "", "make one target for each cluster")
@@ -153,15 +158,15 @@ def _parameters(environ: WSGIEnvironment) -> Mapping[str, str]:
 
 
 def _seconds_to_wait(environ: WSGIEnvironment) -> float:
-    """How long a probe may wait: most of the time that Prometheus allows."""
+    """Return how long a probe may wait for a first result: most of the scrape timeout that Prometheus sends."""
     try:
         return min(_WAIT_SECONDS, 0.8 * float(environ["HTTP_X_PROMETHEUS_SCRAPE_TIMEOUT_SECONDS"]))
     except (KeyError, ValueError):
         return _WAIT_SECONDS
 
 
-def _runbook() -> str:
-    """The runbook of the manual, with an anchor at each alert."""
+def _runbook_html() -> str:
+    """Return the manual's runbook as HTML, with an anchor for each alert."""
     text = escape(manual_text("runbook"))
     text = re.sub(r"(?m)^#+ (\w+)\n", lambda heading: f'<h2 id="{heading[1].lower()}">{heading[1]}</h2>', text)
     text = re.sub(r"`([^`]+)`", r"<code>\1</code>", text)

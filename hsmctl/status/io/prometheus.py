@@ -1,4 +1,8 @@
-"""Metrics in Prometheus exposition format; only this module imports prometheus-client."""
+"""Serves metrics over HTTP, or writes them to a file, in Prometheus's exposition format.
+
+`metrics serve` and `metrics write` pass in the `MetricFamily` values that `rules/metrics.py` computes. Only this module
+imports prometheus-client, and only inside its functions, so that other commands start without it.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ if TYPE_CHECKING:
 
 
 METRICS_FILE = FileKind(earlier=rb"(#[^\n]*\n)*(# HELP )?hsmctl_", mode=0o644, failure=UsageError)
-"""The file for the node exporter, which runs as another user."""
+"""The kind of file for the node exporter, which runs as another user. Only a file of metrics is replaced."""
 
 
 @contextmanager
@@ -50,21 +54,21 @@ def serving(
 
 
 def write_file(path: Path, families: Sequence[MetricFamily]) -> int:
-    """Write a file that everyone can read, in one step; returns the number of series.
+    """Write metrics atomically to a file that everyone can read, and return the number of series.
 
-    The node exporter serves a series only once, so those that other files in the folder could have get a label.
+    The node exporter merges all `.prom` files of a folder, and serves a series only once. So if other files of hsmctl
+    are there, the series that they could have too get the label `file`.
 
-    Raises:
-        UsageError: the file cannot be written.
+    Raises UsageError if the file cannot be written.
     """
-    if path != STANDARD_OUTPUT and (other_regions := list(_regions_beside(path))):
+    if path != STANDARD_OUTPUT and (other_regions := list(_regions_in_other_files(path))):
         families = apart_from(families, path.name, other_regions)
     write_output(path, METRICS_FILE, _exposition(families))
     return sum(len(family.samples) for family in families)
 
 
-def _regions_beside(path: Path) -> Iterator[Mapping[str, str]]:
-    """The labels of each region in the other metrics files of a folder."""
+def _regions_in_other_files(path: Path) -> Iterator[Mapping[str, str]]:
+    """Yield the labels of each region in hsmctl's other metrics files in the same folder."""
     from prometheus_client.parser import text_string_to_metric_families
 
     with suppress(OSError):
@@ -84,11 +88,11 @@ class _Collector:
         self._read = read
 
     def collect(self) -> Iterable[Metric]:
-        """All metric families in the library's own type."""
-        return map(_metric, self._read())
+        """Return all metric families, converted to the library's type."""
+        return map(_to_library_metric, self._read())
 
     def describe(self) -> Iterable[Metric]:
-        """Nothing: the series are only known once they are read."""
+        """Return nothing, because the series are known only once they are read."""
         return ()
 
 
@@ -99,7 +103,7 @@ def _exposition(families: Sequence[MetricFamily]) -> bytes:
 
 
 def _registry(read: Callable[[], Sequence[MetricFamily]]) -> CollectorRegistry:
-    """A separate registry, without the library's metrics about this process."""
+    """Return a registry for these metrics alone, without the library's metrics about this process."""
     from prometheus_client import CollectorRegistry
 
     registry = CollectorRegistry(auto_describe=False)
@@ -107,17 +111,17 @@ def _registry(read: Callable[[], Sequence[MetricFamily]]) -> CollectorRegistry:
     return registry
 
 
-def _metric(family: MetricFamily) -> Metric:
+def _to_library_metric(family: MetricFamily) -> Metric:
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     kind = CounterMetricFamily if family.counts else GaugeMetricFamily
     names = list(dict.fromkeys(name for labels, _ in family.samples for name in labels))
     metric: Metric = kind(family.name, family.says, labels=names)
     for labels, value in family.samples:
-        metric.add_metric([_encodable(labels.get(name, "")) for name in names], value)  # type: ignore[attr-defined]
+        metric.add_metric([_escape_surrogates(labels.get(name, "")) for name in names], value)  # type: ignore[attr-defined]
     return metric
 
 
-def _encodable(text: str) -> str:
-    """The text without the surrogates that stand for bytes of another encoding; the format is UTF-8."""
+def _escape_surrogates(text: str) -> str:
+    """Escape the surrogates that stand for bytes of another encoding, because the format is UTF-8."""
     return text.encode(errors="backslashreplace").decode()
