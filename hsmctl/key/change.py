@@ -2,6 +2,9 @@
 
 Before each step the object is found again by class, id, label and fingerprint; if it is not the same, it is not
 changed. PKCS#11 cannot change attributes of a cluster's keys, so cloudhsm-cli does that.
+
+A *replica* is one place where the keys can be reached: a token, a cluster, or a single HSM of the lab. In every
+method, `choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them.
 """
 
 from __future__ import annotations
@@ -122,7 +125,9 @@ class KeyChange(Service):
     """Plans and runs changes to keys."""
 
     def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, waiver_reason: str, seconds: float) -> Plan:
-        """Delete objects; `waiver_reason` says why keys that were not disabled for a week are deleted.
+        """Plan to delete objects. A private or secret key must have been disabled for a week.
+
+        `waiver_reason` is the operator's reason for deleting keys without that week; it may be empty.
 
         Raises:
             Conflict: No key was chosen, or one is the only key that can unwrap.
@@ -139,8 +144,8 @@ class KeyChange(Service):
                 )
         uri = exact_uris(keys)
         name = plan_names(keys)
-        only_here = self._on_no_other(scope, replica, chosen, seconds)
-        steps = tuple(delete_step(key, token, name(key), replica.name if key in only_here else "") for key in chosen)
+        sole_copies = self._sole_copies(scope, replica, chosen, seconds)
+        steps = tuple(delete_step(key, token, name(key), replica.name if key in sole_copies else "") for key in chosen)
         reports = self._reports(replica, chosen, seconds)
         preconditions = list(owner_checks(reports, self.connection.login(replica).user.lower()))
         if scope.cluster_id:
@@ -166,7 +171,7 @@ class KeyChange(Service):
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, tuple(preconditions), warnings)
 
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
-        """Remove all uses from keys, so that remaining users notice; the journal keeps the uses.
+        """Plan to remove all uses from keys, so that applications which need them fail. The journal keeps the uses.
 
         Raises:
             Conflict: No key was chosen, or none has any uses.
@@ -199,7 +204,7 @@ class KeyChange(Service):
         return self._attribute_plan(f"disable {_count_or_name(usable)}", scope, replica, steps, warning)
 
     def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
-        """Restore the uses of disabled keys.
+        """Plan to give disabled keys the uses that the journal has kept.
 
         Raises:
             Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
@@ -235,7 +240,7 @@ class KeyChange(Service):
     def plan_set(
         self, scope: ChangeScope, choose: ChooseKeys, wanted: Mapping[str, bool | bytes], *, seconds: float
     ) -> Plan:
-        """Change attributes or the label of an object; each half of a pair gets the attributes that it can have.
+        """Plan to set the `wanted` attributes, label or id. Each half of a pair gets the attributes that it can have.
 
         Raises:
             Conflict: No object matches, or several do.
@@ -275,8 +280,10 @@ class KeyChange(Service):
         plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
         if "label" not in wanted or not all(check.met for check in plan.preconditions):
             return plan
-        kept = self.use(KeyLabels).preconditions(replica, [identity_after(key.identity, wanted) for key in changed])
-        return replace(plan, preconditions=(*kept, *plan.preconditions))
+        label_checks = self.use(KeyLabels).preconditions(
+            replica, [identity_after(key.identity, wanted) for key in changed]
+        )
+        return replace(plan, preconditions=(*label_checks, *plan.preconditions))
 
     def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:
         """Plan a new label, with a warning if a user that the key is shared with has another key with that label."""
@@ -287,13 +294,16 @@ class KeyChange(Service):
         keys = [key_of_inputs(step.inputs) for step in plan.steps]
         reports = [report for report in self._reports(replica, keys, seconds) if report]
         labels = {user: [text(label)] for report in reports for user in report.shared}
-        own = [report.reference for report in reports]
-        failures, unchecked = self.use(SharedLabels).clashes(replica.cluster_id, labels, "", own)
+        own_references = [report.reference for report in reports]
+        failures, unchecked = self.use(SharedLabels).clashes(replica.cluster_id, labels, "", own_references)
         in_use = (f"{failure.problem}; {failure.why}" for failure in failures)
         return replace(plan, warnings=(*plan.warnings, *in_use, *unchecked))
 
     def owner_checks(self, replica: Replica, keys: Sequence[Key], seconds: float) -> tuple[Precondition, ...]:
-        """Return the failed checks of other users' keys. If cloudhsm-cli names no owner, the HSM refuses."""
+        """Return a failed check for each key that another user owns.
+
+        If cloudhsm-cli names no owner, there is no check, and the HSM itself refuses the change.
+        """
         return owner_checks(self._reports(replica, keys, seconds), self.connection.login(replica).user.lower())
 
     def _reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> Sequence[ReportedKey | None]:
@@ -318,7 +328,7 @@ class KeyChange(Service):
         preconditions: tuple[Precondition, ...] = (),
         warnings: tuple[str, ...] = (),
     ) -> Plan:
-        """Return a plan for keys, of the cluster or of the token that answered."""
+        """Return a plan for the keys of a cluster or token; `replica` is the one that listed them."""
         return Plan(
             title=self.use(PlannedTokens).title(title, replica),
             region=scope.region,
@@ -360,7 +370,7 @@ class KeyChange(Service):
                 find_more(search)
             return search.keys
 
-        def look(replica: Replica, token: Token) -> ChosenKeys:
+        def list_keys(replica: Replica, token: Token) -> ChosenKeys:
             keys = collect(KeySearch.on(token))
             identity = permanent_identity(replica, token)
             inputs = self.use(PlannedTokens).inputs(replica, token)
@@ -370,7 +380,7 @@ class KeyChange(Service):
         if scope.replicas[0].is_cli_only:
             listed = self._listed_by_cli(scope.replicas[0], collect, seconds)
         else:
-            listed = self.connection.token_opener.look(scope.replicas, seconds, look)
+            listed = self.connection.token_opener.look(scope.replicas, seconds, list_keys)
         chosen = tuple(choose(listed.keys))
         if not chosen:
             where = scope.cluster_id or listed.replica.name
@@ -386,8 +396,11 @@ class KeyChange(Service):
         with self.use(ClusterKeys).source(replica, seconds) as source:
             return ChosenKeys(replica, changed_token, collect(KeySearch(source)), ())
 
-    def _on_no_other(self, scope: ChangeScope, replica: Replica, chosen: Sequence[Key], seconds: float) -> set[Key]:
-        """Return the keys that only this replica is known to have; of a cluster that is seen as one token, none."""
+    def _sole_copies(self, scope: ChangeScope, replica: Replica, chosen: Sequence[Key], seconds: float) -> set[Key]:
+        """Return the chosen keys that no other replica of the scope has.
+
+        The result is empty if another replica cannot be read, and for a cluster that is reached as one token.
+        """
         others = [other for other in scope.replicas if other != replica]
         if scope.cluster_id and not others:
             return set()
@@ -445,7 +458,15 @@ class KeyChange(Service):
     def _disabled_long_enough(
         self, key: Key, name: str, disabled: Disabled | None, disable: str, waiver_reason: str
     ) -> Precondition:
-        """Check whether the key has been disabled for a week; `disable` says how to disable it."""
+        """Check that a key has been disabled for a week.
+
+        Args:
+            key: The key as the token lists it now.
+            name: What the plan calls it.
+            disabled: The journal's record of when it was disabled, if there is one.
+            disable: The advice that says how to disable it.
+            waiver_reason: The operator's reason for not waiting; it may be empty.
+        """
         days = f"{QUARANTINE.days} days"
         passed = Precondition(
             what=f"{name} disabled for {days}", holds=True, group=f"disabled for {days}", key_label=str(key.identity)
@@ -484,15 +505,15 @@ class KeyChange(Service):
     ) -> Plan:
         """Return a plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli."""
         if replica.cluster_id:
-            of_certificates = tuple(step for step in steps if _is_certificate(key_of_inputs(step.inputs)))
-            of_keys = tuple(step for step in steps if step not in of_certificates)
+            certificate_steps = tuple(step for step in steps if _is_certificate(key_of_inputs(step.inputs)))
+            key_steps = tuple(step for step in steps if step not in certificate_steps)
             preconditions: tuple[Precondition, ...] = ()
-            if of_keys:
-                of_keys, preconditions = self.use(ClusterAttributes).add_references(replica, of_keys, scope.bundle)
-            return self.make_plan(title, scope, replica, (*of_keys, *of_certificates), preconditions, warnings)
+            if key_steps:
+                key_steps, preconditions = self.use(ClusterAttributes).add_references(replica, key_steps, scope.bundle)
+            return self.make_plan(title, scope, replica, (*key_steps, *certificate_steps), preconditions, warnings)
         what = f"{replica.name} can change attributes over PKCS#11"
-        offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
-        return self.make_plan(title, scope, replica, steps, (offered,), warnings)
+        can_change = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
+        return self.make_plan(title, scope, replica, steps, (can_change,), warnings)
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
@@ -521,6 +542,7 @@ class KeyChange(Service):
         return {}
 
     def _look_deleted(self, step: Step, results: StepResults) -> StepResults | None:
+        """Tell a resumed operation whether its deletion has happened: empty results if so, else None."""
         if self._find_same(step, results, key_of_inputs(step.inputs)):
             return None
         return {}
@@ -545,6 +567,7 @@ class KeyChange(Service):
         return {}
 
     def _record_change(self, step: Step) -> None:
+        """Write to the journal that a key is disabled, enabled or renamed; a later deletion or `enable` reads that."""
         key = key_of_inputs(step.inputs)
         wanted = attributes_of_inputs(step.inputs)
         change = ChangeInputs.of(step.inputs)
@@ -557,6 +580,7 @@ class KeyChange(Service):
             self.journal.append("key-renamed", {**rename_record(key, wanted), **token_field})
 
     def _look_changed(self, step: Step, results: StepResults) -> StepResults | None:
+        """Tell a resumed operation whether its change has happened: empty results if so, else None."""
         wanted = attributes_of_inputs(step.inputs)
         key = key_of_inputs(step.inputs)
         identity = identity_after(key.identity, wanted)
@@ -579,11 +603,13 @@ def check_can_rename_to(replica: Replica, label: bytes) -> None:
 
 
 def _find_other_unwrapper(search: KeySearch) -> None:
+    """Extend a search that has found a key which can unwrap, to learn whether it is the only such key."""
     if any("unwrap" in key.attributes for key in search.keys):
         search.find_one_more("unwrap")
 
 
 def _same_on(token: Token, key: Key) -> Key | None:
+    """Return the token's object with the class, id, label and fingerprint of this key, or None."""
     identity = key.identity
     for candidate in token.objects.find({"label": identity.label, "id": identity.key_id}):
         if candidate.identity == identity and candidate.material == key.material:
@@ -639,7 +665,10 @@ def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable
 
 
 def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
-    """Return a warning about the halves of pairs that a plan leaves as they are."""
+    """Return a warning about the halves of pairs that a plan leaves as they are.
+
+    `state` completes the sentence, such as "not deleted". `command` returns the command that changes a half too.
+    """
     if not halves:
         return ""
     if len(halves) > 1:
@@ -655,7 +684,7 @@ _ONE_WAY = {
     **dict.fromkeys(("sensitive", "wrap_with_trusted"), True),
     **dict.fromkeys(("extractable", "copyable", "modifiable"), False),
 }
-"""Values after which PKCS#11 allows no way back."""
+"""The attribute values that PKCS#11 does not allow to be changed back."""
 
 
 def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
@@ -667,14 +696,14 @@ def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
 
 
 def _trusted_key_advice(wanted: Mapping[str, bool | bytes]) -> str:
-    """Say how to get the trusted wrapping key that a key of a cluster is to need."""
+    """Say how to get a trusted wrapping key, if the change makes a key of a cluster need one."""
     if wanted.get("wrap_with_trusted") is not True:
         return ""
     return "if its wrapping key is not trusted yet, an admin marks it with: " + TRUST_WRAPPING_KEY
 
 
 def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:
-    """Return a warning about what finds a key by the id that it loses."""
+    """Return a warning for the applications and certificates that use the id which a key loses."""
     old_id = chosen[0].identity.key_id
     if not old_id or wanted.get("id", old_id) == old_id:
         return ""

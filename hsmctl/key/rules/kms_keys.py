@@ -13,7 +13,10 @@ IMPORT_RECORD = "key-imported-into-kms"
 
 
 def check_no_backing_key(keys: Iterable[Key]) -> None:
-    """Raise Conflict if one of the keys belongs to a key store; those are never extractable."""
+    """Raise Conflict if one of the keys is the key material of a KMS key in a custom key store.
+
+    KMS makes such keys as AES keys that are not extractable, and labels them with the ARN of the KMS key.
+    """
     for key in keys:
         if key.key_type == "AES" and "extractable" not in key.attributes and is_kms_label(text(key.identity.label)):
             why = "it is the key material of a KMS key, which would stop working"
@@ -27,7 +30,10 @@ def check_no_backing_key(keys: Iterable[Key]) -> None:
 
 
 def import_warnings(records: Iterable[Mapping[str, object]], keys: Sequence[Key]) -> tuple[str, ...]:
-    """A warning for each KMS key that one of the keys was imported into; the label may have changed since."""
+    """Return a warning for each KMS key that one of the keys was imported into, according to the journal's `records`.
+
+    Labels are not compared, because a key may have been renamed since.
+    """
     warnings = (
         f"{key.identity} was imported into KMS key {record.get('kms_key_id')}; without it, that key cannot be renewed"
         for record in records

@@ -1,4 +1,4 @@
-"""Whether a backup can restore keys after their deletion: only one that is newer than the key can."""
+"""Whether a backup can restore keys after their deletion. Only a backup that is newer than a key contains it."""
 
 from __future__ import annotations
 
@@ -9,30 +9,39 @@ from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.key.rules.key_age import KeyOrigin, KeyOrigins
 from hsmctl.token.rules.key import Key, ObjectClass
 
-_NAMED = 5
+_MOST_NAMED = 5
 
 
 def backup_warnings(
     backups: Iterable[Backup], retention_days: int | None, keys: Sequence[Key], origins: KeyOrigins
 ) -> Iterator[str]:
-    """What the plan of a deletion says about the latest backup."""
-    ready = {backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created}
-    if not ready:
+    """Yield the warnings of a deletion's plan: whether the latest READY backup contains `keys`, and when it expires.
+
+    `retention_days` is how long the cluster keeps its backups. `origins` says when each key was made or first seen.
+    """
+    ready_by_time = {
+        backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created
+    }
+    if not ready_by_time:
         yield "the key cannot be restored: there is no READY backup (those that failed a restore test are not counted)"
         return
-    backup_time = max(ready)
-    name = f"{ready[backup_time].backup_id} of {backup_time:%Y-%m-%d %H:%M} UTC"
+    backup_time = max(ready_by_time)
+    backup = ready_by_time[backup_time]
+    name = f"{backup.backup_id} of {backup_time:%Y-%m-%d %H:%M} UTC"
     in_backup = [(key, _is_in_backup(_origin(key, origins), backup_time)) for key in keys]
-    newer = [key for key, answer in in_backup if answer is False]
+    newer_keys = [key for key, is_in_backup in in_backup if is_in_backup is False]
     # The halves of a pair have one name, and a plan says one thing about it.
-    newer_names = {str(key.identity) for key in newer}
-    others = [(key, answer) for key, answer in in_backup if str(key.identity) not in newer_names]
-    unknown = [key for key, answer in others if answer is None]
-    if newer:
-        yield f"no backup contains {_names(newer)}: the latest, {name}, predates it. AWS takes a backup every 24 hours"
-    if others:
-        doubt = f" It may predate {_names(unknown)}, whose age is unknown." if unknown else ""
-        expiry = _expiry(ready[backup_time], backup_time, retention_days)
+    newer_names = {str(key.identity) for key in newer_keys}
+    other_keys = [(key, is_in_backup) for key, is_in_backup in in_backup if str(key.identity) not in newer_names]
+    keys_of_unknown_age = [key for key, is_in_backup in other_keys if is_in_backup is None]
+    if newer_keys:
+        key_names = _names(newer_keys)
+        yield f"no backup contains {key_names}: the latest, {name}, predates it. AWS takes a backup every 24 hours"
+    if other_keys:
+        doubt = ""
+        if keys_of_unknown_age:
+            doubt = f" It may predate {_names(keys_of_unknown_age)}, whose age is unknown."
+        expiry = _expiry(backup, backup_time, retention_days)
         yield (
             f"latest backup: {name}, which {expiry}.{doubt} To restore a key,"
             " create a cluster from the backup (CreateCluster --source-backup-id)"
@@ -41,7 +50,7 @@ def backup_warnings(
 
 
 def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
-    """The journal has a key pair under the name of its private key."""
+    """Return where a key came from. The journal records a generated key pair under its private key."""
     if key.identity.object_class is ObjectClass.PUBLIC:
         pair = origins.get(key.identity._replace(object_class=ObjectClass.PRIVATE))
         if pair and pair.made:
@@ -50,6 +59,7 @@ def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
 
 
 def _is_in_backup(origin: KeyOrigin | None, backup_time: datetime) -> bool | None:
+    """Return whether a key of this origin existed when the backup was taken; None if that is unknown."""
     if origin is None:
         return None
     if origin.at < backup_time:
@@ -69,7 +79,7 @@ def _expiry(backup: Backup, backup_time: datetime, retention_days: int | None) -
 
 def _names(keys: Sequence[Key]) -> str:
     names = list(dict.fromkeys(str(key.identity) for key in keys))
-    first_names = ", ".join(names[:_NAMED])
-    if len(names) > _NAMED:
-        return f"{first_names} and {len(names) - _NAMED:,} more"
+    first_names = ", ".join(names[:_MOST_NAMED])
+    if len(names) > _MOST_NAMED:
+        return f"{first_names} and {len(names) - _MOST_NAMED:,} more"
     return first_names
