@@ -26,7 +26,7 @@ from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import WRITES
-from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
+from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_despite_failures, latest_together, recent
 from hsmctl.cluster.rules.hsm_log import HsmLog, shortcoming
 from hsmctl.cluster.rules.log_search import searches_for
 from hsmctl.cluster.safety_checks import UNHEALTHY
@@ -161,7 +161,7 @@ class EvidenceChecks(Service):
             )
             evidence = replace(evidence, has_uncounted_key=has_uncounted_key)
         if EvidenceLevel.CONTROL in levels and _seems_silent(evidence):
-            evidence = self._with_more(lambda so_far: _with_health(so_far, metrics), evidence, deadline)
+            evidence = self._with_more(lambda so_far: _with_health(so_far, metrics, began), evidence, deadline)
         report = judge(replace(with_unavailable_keys(evidence, memory), at=self.clock.now()))
         if report.problems:
             report = judge(self._with_past(report, memory, levels, began, deadline))
@@ -540,14 +540,21 @@ def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetim
     return replace(evidence, counts=counts, series=samples)
 
 
-def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEvidence:
-    """Add the HSMs that CloudWatch reports as unhealthy, if it can be read."""
+def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetime) -> ClusterEvidence:
+    """Add the HSMs that CloudWatch reports as unhealthy, if it can be read, and compare the others without them."""
     try:
         samples = metrics.samples(UNHEALTHY, evidence.active)
     except HsmctlError as error:
         _logger.info("%s was not read: %s", UNHEALTHY, error)
         return evidence
-    return replace(evidence, unhealthy=tuple(name for name, value in latest(samples).items() if value))
+    unhealthy_ids = tuple(hsm_id for hsm_id, value in latest(samples).items() if value)
+    if not unhealthy_ids:
+        return evidence
+    counts = {
+        metric: latest_despite_failures(recent(series, now), unhealthy_ids)
+        for metric, series in evidence.series.items()
+    }
+    return replace(evidence, unhealthy=unhealthy_ids, counts=counts)
 
 
 def _join_evidence(
@@ -576,12 +583,13 @@ def _join_evidence(
 
 
 def _seems_silent(evidence: ClusterEvidence) -> bool:
-    """Return whether a client host or a count is missing, which an HSM that does not answer may cause."""
+    """Return whether a client host or a count is missing or late, which an HSM that does not answer may cause."""
     host_failed = bool(evidence.failures.keys() - {EvidenceLevel.CONTROL})
     hsm_unconnected = evidence.connected is not None and evidence.connected < len(evidence.active)
     counted_hsms = evidence.counts.get(KEY_METRIC, {}).keys()
     count_missing = bool(evidence.counts) and not counted_hsms >= {*evidence.active}
-    return host_failed or hsm_unconnected or count_missing
+    last_times = {samples[-1].at for samples in evidence.series.get(KEY_METRIC, {}).values() if samples}
+    return host_failed or hsm_unconnected or count_missing or len(last_times) > 1
 
 
 def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: datetime) -> ClusterEvidence:

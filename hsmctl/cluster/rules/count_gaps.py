@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import pairwise
@@ -91,6 +91,21 @@ def latest_together(samples: Samples) -> Mapping[str, int]:
         return latest_counts
     _, counts = minutes[-1]
     return counts
+
+
+def latest_despite_failures(samples: Samples, failed_ids: Collection[str]) -> Mapping[str, int]:
+    """Return `latest_together`, but without the HSMs in `failed_ids` if they hide a change among the others.
+
+    A failed HSM reports nothing, so the last minute that all HSMs share stays the one before its failure.
+    """
+    all_counts = latest_together(samples)
+    working_counts = latest_together({hsm_id: samples[hsm_id] for hsm_id in samples if hsm_id not in failed_ids})
+    if not working_counts:
+        return all_counts
+    counts_before_failure = {hsm_id: all_counts[hsm_id] for hsm_id in working_counts}
+    if behind(working_counts) == behind(counts_before_failure):
+        return all_counts
+    return working_counts
 
 
 def is_quiet(counts: Iterable[CountsByMinute]) -> bool:
