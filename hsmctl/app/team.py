@@ -1,4 +1,9 @@
-"""What operators do with a shared state: look at it, break a lock, work without it, and verify its journal."""
+"""The service behind the commands `team` and `journal`.
+
+A team can share hsmctl's state through an S3 bucket: the locks on clusters, the results of checks, and the journal,
+which is the append-only record of changes. The journal's records are chained by hashes. `Team` shows that state, breaks
+a lock, allows changes while the bucket is down, and verifies the journal, also a local one.
+"""
 
 from __future__ import annotations
 
@@ -27,20 +32,22 @@ class TeamStatus:
     """A shared state as this machine sees it."""
 
     state: str
+    """The S3 URL of the shared state."""
     machine: str
-    """This machine."""
+    """The name of this machine in the shared state."""
     kms_key: str | None
     """The key that encrypts the bucket; null if the bucket was not found to be private and encrypted."""
     locks: tuple[TeamLock, ...] | None
-    """Null if they could not be read."""
+    """The locks, including expired ones; null if they could not be read."""
     machines: tuple[MachineChain, ...]
+    """The machines that write to the journal."""
     unsent: int
-    """Entries and checks that only this machine has."""
+    """The number of journal entries and checks that have not been uploaded yet."""
     offline_until: datetime | None
     """Until when this machine makes changes although the bucket fails."""
 
     def facts(self) -> list[tuple[str, str]]:
-        """Names and values for people."""
+        """Return the status as pairs of label and text for display, without empty values."""
         facts = {
             "state": self.state,
             "bucket": f"private, encrypted with {self.kms_key}" if self.kms_key else "cannot be used",
@@ -66,11 +73,11 @@ class JournalVerdict:
 
 
 class Team(Service):
-    """The state of one context."""
+    """Inspects and repairs the shared state of one context."""
 
     def status(self) -> tuple[TeamStatus, HsmctlError | None]:
-        """Synchronize and describe the shared state, with the error that refuses changes, if there is one."""
-        shared = self._shared
+        """Synchronize the shared state, and return its status and the error that blocks changes, if any."""
+        shared = self._shared_state
         key = None
         locks = None
         try:
@@ -86,20 +93,20 @@ class Team(Service):
         """Break the lock on a target and return it."""
         check_reason(reason)
         self.connection.check_may_write()
-        return self._shared.locks.unlock(target, reason)
+        return self._shared_state.locks.unlock(target, reason)
 
     def go_offline(self, reason: str) -> datetime:
-        """Allow this machine to make changes while the bucket fails; returns until when."""
+        """Allow this machine to make changes while the bucket fails, and return when that expires."""
         check_reason(reason)
         fields = {"reason": reason, "break_glass": self.connection.check_may_write()}
-        self._shared.journal.append_later("offline", fields)
-        until = self._shared.journal.clock.now() + OFFLINE_FOR
-        self._shared.bucket.set_offline(until)
+        self._shared_state.journal.append_later("offline", fields)
+        until = self._shared_state.journal.clock.now() + OFFLINE_FOR
+        self._shared_state.bucket.set_offline(until)
         return until
 
     def go_online(self) -> None:
         """Refuse changes again while the bucket fails."""
-        self._shared.bucket.set_offline(None)
+        self._shared_state.bucket.set_offline(None)
 
     def verify(self) -> JournalVerdict:
         """Read the whole journal and check its hashes."""
@@ -111,14 +118,14 @@ class Team(Service):
             records=len(records),
             machines=tuple(chain.machines.values()),
             problems=tuple(chain.problems[number] for number in sorted(chain.problems)),
-            accepted=_accepted(records),
+            accepted=_describe_acceptances(records),
         )
 
     def accept(self, reason: str) -> JournalVerdict:
         """Record that the damage of the shared journal is known, so that changes are possible again."""
         check_reason(reason)
         self.connection.check_may_write()
-        shared = self._shared
+        shared = self._shared_state
         problems = self.verify().problems
         if not problems:
             raise Conflict("nothing to accept", "the journal is not damaged", Command("team status", cluster=None))
@@ -126,7 +133,8 @@ class Team(Service):
         return self.verify()
 
     @property
-    def _shared(self) -> SharedState:
+    def _shared_state(self) -> SharedState:
+        """The context's shared state; raises Conflict if the context has none."""
         if isinstance(self.connection.state, LocalState):
             hint = "name an S3 bucket (see hsmctl help team): " + config_set({"state": STATE_URL})
             raise Conflict(
@@ -135,7 +143,7 @@ class Team(Service):
         return self.connection.state
 
     def _status(self, key: str | None, locks: tuple[TeamLock, ...] | None) -> TeamStatus:
-        shared = self._shared
+        shared = self._shared_state
         return TeamStatus(
             state=shared.bucket.url,
             machine=shared.machine,
@@ -148,6 +156,7 @@ class Team(Service):
 
 
 def _verify_file(state: LocalState) -> JournalVerdict:
+    """Verify the journal file of a machine without a shared state."""
     journal = state.journal
     journal.discard_summary()
     problems = {line: f"a line before line {line} was changed or deleted" for line in journal.broken()}
@@ -157,13 +166,14 @@ def _verify_file(state: LocalState) -> JournalVerdict:
         records=journal.summary().record_count,
         machines=(),
         problems=tuple(problems[line] for line in sorted(problems)),
-        accepted=_accepted(journal.records()),
+        accepted=_describe_acceptances(journal.records()),
     )
 
 
-def _accepted(records: Iterable[Mapping[str, object]]) -> tuple[str, ...]:
+def _describe_acceptances(records: Iterable[Mapping[str, object]]) -> tuple[str, ...]:
+    """Return when, by whom and why damage was accepted, for each such record of the journal."""
     return tuple(
-        f"on {str(each['at'])[:10]} by {each.get('os_user')}: {each.get('reason', 'doctor --repair')}"
-        for each in records
-        if each["kind"] in (ACCEPTED, DAMAGE_ACCEPTED)
+        f"on {str(record['at'])[:10]} by {record.get('os_user')}: {record.get('reason', 'doctor --repair')}"
+        for record in records
+        if record["kind"] in (ACCEPTED, DAMAGE_ACCEPTED)
     )

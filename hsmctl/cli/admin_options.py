@@ -1,4 +1,9 @@
-"""Options of commands that run cloudhsm-cli on a client host: cluster, client host, admin, approvals."""
+"""The options of commands that run cloudhsm-cli on a client host: --cluster, --client, --admin and others.
+
+The decorator `admin_options` adds them to a command, and passes their values as one `AdminOptions`. The command turns
+that into an `AdminAccess`, which tells a service where and as which admin to log in. A bundle is the file in which the
+approvals of a quorum of admins are collected.
+"""
 
 from __future__ import annotations
 
@@ -22,16 +27,19 @@ from hsmctl.host.rules.key_place import planned_key
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdminOptions:
-    """The typed options, with absolute paths."""
+    """The values of these options, with absolute paths."""
 
     cluster: str | None
     client: str | None
+    """The name of the client host to use; None for one that serves the cluster."""
     admin: str
     admin_key: str
+    """The admin's private MFA key; empty for the one in the context's `admin_keys`."""
     bundle: str
+    """The file for a quorum approval; empty if none was given."""
 
     def resolve(self, session: Session) -> tuple[Cluster, AdminAccess]:
-        """The cluster, and how to reach it: through the named client host, or the first that serves it."""
+        """Return the cluster, and the access to it through --client or the first host that serves it."""
         connection = session.connection
         cluster = connection.account.only(self.cluster)
         host = self.client or connection.console.speaker(cluster.cluster_id)
@@ -45,9 +53,11 @@ class AdminOptions:
 
 
 def through(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[..., int]], Callable[..., int]]:
-    """Add these options to a command, which gets them as `reach`.
+    """Return a decorator that adds these options to a command, which gets them as its parameter `reach`.
 
-    `approved` is for commands that can need a quorum approval, `admin` for those that log in as an admin.
+    Args:
+        approved: Whether the command can need a quorum approval, and therefore gets --bundle.
+        admin: Whether the command logs in as an admin, and therefore gets --admin.
     """
 
     def declare(function: Callable[..., int]) -> Callable[..., int]:

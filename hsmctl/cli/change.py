@@ -1,9 +1,11 @@
-"""How every command shows a plan, has it confirmed and runs it.
+"""Shows the plan of a change, has it confirmed, and runs it, in the same way for every command.
 
-A command that changes something is declared with `@changes` and ends with `run_change`. The plan is always shown before
-it starts. A plan that can be undone starts at once. A plan that cannot be undone must be confirmed by typing the last
-characters of the id that it destroys, at the terminal or as `--confirm XXXXXX`; there is no `--yes`.
-`--dry-run` prints the plan and changes nothing.
+A plan is a change described as steps and preconditions; once started, it is an operation, which the journal records. A
+command that changes something is declared with `@changes` and ends with `run_change`.
+
+The plan is always shown before it starts, and `--dry-run` stops there. A plan that can be undone normally starts at
+once. One that cannot must be confirmed by typing a text, such as the last characters of the id that it destroys, at the
+terminal or as `--confirm XXXXXX`; there is no `--yes`.
 """
 
 from __future__ import annotations
@@ -49,10 +51,11 @@ T = TypeVar("T")
 
 _FIRST_PAUSE = timedelta(seconds=30)
 _LONGEST_PAUSE = timedelta(minutes=5)
-"""A long step repeats its message after pauses that double between these two; `-o wide` keeps the first."""
+"""A long step repeats its message after pauses that double from `_FIRST_PAUSE` up to this. With `-o wide`, the pause
+stays at `_FIRST_PAUSE`."""
 _NUMBER = re.compile(r"\b\d[\d,]*\b")
 _STEPS_PER_LINE = 50
-"""How often the progress of a summarized plan is reported."""
+"""For a plan with a step for each of many keys, the number of steps between two lines of progress."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,9 +65,11 @@ class ChangeOptions:
     dry_run: bool = False
     confirm: str | None = None
     break_glass: str = ""
+    """The reason for changing a protected context; empty if none was given."""
     save: bool = False
+    """Whether to write the settings that the plan needs to the configuration file."""
     clients: ClientOptions | None = None
-    """Set for a command that adds or deletes HSMs."""
+    """The options for updating client hosts; None unless the command adds or deletes HSMs."""
 
 
 def changes(function: Callable[..., int]) -> Callable[..., int]:
@@ -92,7 +97,7 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
 
 
 def updates_clients(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options for client hosts to a command that adds or deletes HSMs; it stands below `@changes`."""
+    """Add the options for client hosts to a command that adds or deletes HSMs; use it below `@changes`."""
 
     @functools.wraps(function)
     def call(
@@ -113,7 +118,7 @@ def updates_clients(function: Callable[..., int]) -> Callable[..., int]:
 
 
 def saves_settings(function: Callable[..., int]) -> Callable[..., int]:
-    """Add `--save` to a command whose plan can have settings; it stands below `@changes`."""
+    """Add --save to a command whose plan can add settings to the context; use it below `@changes`."""
 
     @functools.wraps(function)
     def call(*values: object, options: ChangeOptions, save: bool, **named: object) -> int:
@@ -133,15 +138,21 @@ def run_change(
     *,
     reads_ahead: bool = False,
 ) -> int:
-    """Make a plan, show it, ask for confirmation if it cannot be undone, run it, and show the result.
+    """Make a plan, show it, ask for confirmation if needed, run it, and show the result.
 
-    `finish` runs the operation and shows the result, for a command with an answer of its own. With `reads_ahead`, for
-    plans that are surely about a cluster, what its warnings and guards need is read from the start.
+    Return the exit code. If the command was started from a form of the terminal UI, the plan is only handed over.
 
-    Raises:
-        Denied: the context does not allow changes, or the credentials belong to another account.
-        Conflict: a precondition of the plan is not met.
-        UsageError: it was not confirmed.
+    Raises Denied if the context does not allow changes, or the credentials belong to another account.
+
+    Raises Conflict if a precondition of the plan is not met.
+
+    Raises UsageError if the plan was not confirmed.
+
+    Args:
+        make: Returns the plan.
+        finish: Runs the operation and shows its result, for a command with its own kind of answer.
+        reads_ahead: Whether to start at once the reads that the plan's warnings and safety checks need. Use it only if
+            the plan is certain to concern a cluster.
     """
     begin(session, options, reads_ahead=reads_ahead)
     connection = session.connection
@@ -153,15 +164,15 @@ def run_change(
     plan = session.with_warnings(connection, plan)
     if options.clients is not None:
         plan = session.with_clients(connection, plan, options.clients)
-    plan = _with_saving(session, options, connection.operations.with_preconditions(plan))
+    plan = _add_settings_step_or_advice(session, options, connection.operations.with_preconditions(plan))
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region, code=code)
-    shown = plan if session.out.format is Format.WIDE else summarize_plan(plan)
-    _say_plan(session, shown)
+    displayed_plan = plan if session.out.format is Format.WIDE else summarize_plan(plan)
+    _say_plan(session, displayed_plan)
     from hsmctl.change.operations import check_preconditions
 
-    check_preconditions(shown)
+    check_preconditions(displayed_plan)
     if plan.destructive:
         why = confirmation_reason(plan.steps)
         confirm(clipped(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
@@ -176,18 +187,19 @@ def run_change(
 
 
 def _say_plan(session: Session, plan: Plan) -> None:
-    """Write the plan before it runs. The short form leaves out the first failed check, which the error is about."""
+    """Print the plan before it runs. The short form omits the first failed check, which the error reports."""
     names = session.cluster_names()
-    shown = session.out.runnable(plan)
+    runnable_plan = session.out.runnable(plan)
     if session.out.format is Format.WIDE:
-        lines = plan_lines(folded_document(shown), names)
+        lines = plan_lines(folded_document(runnable_plan), names)
     else:
-        lines = short_plan_lines(shown, names, left_out=shown.unmet[:1])
+        lines = short_plan_lines(runnable_plan, names, left_out=runnable_plan.unmet[:1])
     for line in lines:
         session.out.say(clipped(line))
 
 
-def _with_saving(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
+def _add_settings_step_or_advice(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
+    """Add a step that saves the plan's settings, or advice on saving them, as the options require."""
     from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 
     target = SavedContext.current(session.connection.settings, session.environ)
@@ -204,7 +216,11 @@ def _with_saving(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
 
 
 def settle_settings(session: Session, plan: Plan, *, save: bool) -> tuple[str, ...]:
-    """Save the settings of a finished plan that no step has saved, or return the warning with their command."""
+    """Deal with the settings of a finished plan that no step has saved, and return warnings.
+
+    Args:
+        save: Whether to save them now. Otherwise the warning has the command that saves them.
+    """
     from hsmctl.change.saving import SavedContext, context_with
 
     connection = session.connection
@@ -229,7 +245,7 @@ def begin(session: Session, options: ChangeOptions, *, reads_ahead: bool = False
     if not options.dry_run:
         connection.check_may_write()
     if reads_ahead:
-        session.account()  # from here on it keeps answers
+        session.account()  # from here on, AWS's answers are cached
         session.read_ahead(connection)
     session.check_account()
 
@@ -237,13 +253,17 @@ def begin(session: Session, options: ChangeOptions, *, reads_ahead: bool = False
 def confirm(
     what: str, expected: str, typed: str | None, why: str = "it cannot be undone", ids: Sequence[str] = ()
 ) -> None:
-    """Ask the user to type `expected`, unless it was `typed` as an option; `why` is the reason for asking.
+    """Ask the operator to type `expected`, unless --confirm has given a text.
 
-    The end of one of `ids` is accepted as well.
+    Raises UsageError if there is no terminal, and --confirm was not given.
 
-    Raises:
-        UsageError: there is no terminal, and `--confirm` was not given.
-        Denied: the typed text is not `expected`.
+    Raises Denied if the text does not match.
+
+    Args:
+        what: The title of the change.
+        typed: The value of --confirm; None if it was not given.
+        why: The reason for asking.
+        ids: Ids whose last characters are accepted too.
     """
     if typed is None and not sys.stdin.isatty():
         fix = f"add --confirm {shell_word(expected)}"
@@ -260,34 +280,35 @@ def confirm(
 def run_with_progress(
     session: Session, events: Iterator[Event], headings: Mapping[int, str] | None = None
 ) -> OperationFinished:
-    """Run an operation to its end and report its progress on standard error.
+    """Run an operation to its end, and report its progress on standard error.
 
-    `headings`, by the number of the step that they stand before, are shown instead of the steps.
+    Args:
+        events: The operation, which runs as its events are consumed.
+        headings: Lines to show instead of the steps, by the number of the step that each precedes.
     """
-    narrator = _Narrator(session, headings)
+    reporter = _ProgressReporter(session, headings)
     try:
         for event in events:
-            narrator.tell(event)
+            reporter.tell(event)
             if isinstance(event, OperationFinished):
                 return event
     except KeyboardInterrupt:
-        narrator.say_how_to_follow("interrupted; requests already sent to AWS continue")
+        reporter.say_how_to_follow("interrupted; requests already sent to AWS continue")
         raise
     except HsmctlError:
-        narrator.say_how_to_follow("not finished")
+        reporter.say_how_to_follow("not finished")
         raise
     finally:
         if isinstance(events, Generator):
             events.close()  # releases the lock
-        narrator.note_risk()
+        reporter.note_risk()
     raise HsmctlError("the operation ended without a result")
 
 
 def waited(session: Session, states: Generator[str, None, T]) -> T:
-    """Wait for a value and report each new state on standard error.
+    """Run a waiting generator to its end, print each new state that it yields, and return its result.
 
-    Raises:
-        Unreachable: the time limit passed.
+    Raises Unreachable if the time limit has passed.
     """
     last_state = ""
     try:
@@ -302,7 +323,7 @@ def waited(session: Session, states: Generator[str, None, T]) -> T:
 
 
 @dataclass
-class _Narrator:
+class _ProgressReporter:
     """Writes the progress of an operation, without repeating the same message too often."""
 
     session: Session
@@ -310,14 +331,18 @@ class _Narrator:
     operation_id: str = ""
     _plan: Plan | None = None
     _row_numbers: Mapping[int, int] = field(default_factory=dict)
-    """By the step that begins it, the number of each row of the plan as it was shown."""
+    """The number of each row of the displayed plan, by the number of the row's first step."""
     _counts_steps: bool = False
     """Whether steps about single keys are only counted."""
     _skips_text: bool = False
+    """Whether to skip the next progress message, because the current step is only counted."""
     _text: str = ""
+    """The last progress message that was shown for the current step."""
     _shown_at: timedelta = field(default_factory=timedelta)
+    """How long the current step had been running when that message was shown."""
 
     def tell(self, event: Event) -> None:
+        """Print the line for one event of the operation, if it needs one."""
         match event:
             case OperationStarted(operation_id, plan):
                 self.operation_id = operation_id
@@ -330,7 +355,7 @@ class _Narrator:
                 self._shown_at = timedelta()
                 self._skips_text = self._counts_steps and bool(step.group)
                 if self._skips_text:
-                    self._count(number)
+                    self._report_step_count(number)
                 elif self.headings is None:
                     self._say(f"  {self._row_numbers.get(number, ' ')} {step.says}")
                 elif number in self.headings:
@@ -348,15 +373,18 @@ class _Narrator:
                 assert_never(event)
 
     def _is_due(self, text: str, elapsed: timedelta) -> bool:
-        """Return whether to show a message. Other numbers in the same sentence are no news, unless output is wide."""
+        """Return whether to show a progress message: if it is new, or if the pause is over.
+
+        A message in which only numbers have changed counts as new only with `-o wide`.
+        """
         pause = elapsed - self._shown_at
         if self.session.out.format is Format.WIDE:
             return text != self._text or pause >= _FIRST_PAUSE
-        is_news = _NUMBER.sub("", text) != _NUMBER.sub("", self._text)
-        return is_news or pause >= min(max(_FIRST_PAUSE, self._shown_at), _LONGEST_PAUSE)
+        is_new_message = _NUMBER.sub("", text) != _NUMBER.sub("", self._text)
+        return is_new_message or pause >= min(max(_FIRST_PAUSE, self._shown_at), _LONGEST_PAUSE)
 
     def note_risk(self) -> None:
-        """Let the command's last words begin with the danger that the operation leaves, if any."""
+        """Store the danger that a destructive operation leaves, so that the answer or error begins with it."""
         if self._plan is None or not self._plan.destructive:
             return
         connection = self.session.connection
@@ -372,7 +400,7 @@ class _Narrator:
             self.session.out.say_risk()
             self._say(f"{why}; to continue: " + Command("operation resume", self.operation_id, cluster=None))
 
-    def _count(self, number: int) -> None:
+    def _report_step_count(self, number: int) -> None:
         if self._plan and number % _STEPS_PER_LINE == 1:
             self._say(f"  step {number:,} of {len(self._plan.steps):,}")
 

@@ -1,4 +1,8 @@
-"""Finds the input and output files of a command among its parameters, for the rule in `base.output_files`."""
+"""Keeps a command from overwriting its own input files.
+
+`verb` runs every command inside `checked_files`, which finds the input and output files among the command's parameters.
+The rules for output files are in `base/output_files.py`.
+"""
 
 from __future__ import annotations
 
@@ -14,19 +18,19 @@ from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, check_outputs, p
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 
-_NAMED_PLACES = ("-out", "--bundle", "--file")
-"""Ends of the names of options for a folder, or for a file that is read again."""
+_PATH_ONLY_OPTIONS = ("-out", "--bundle", "--file")
+"""Endings of the options that cannot take `-`, because they name a folder or a file that is read again."""
 
 
 @contextmanager
 def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
-    """Check the declared outputs, and protect the inputs while the command runs.
+    """Check the command's output files, and protect its input files while it runs.
 
-    Any other path or free text can name an input; only one that is the same file as an output has an effect. While an
-    output is `-`, standard output holds nothing else.
+    Outputs are the parameters of type `OutputPath`. Any other path or free text counts as a possible input, which
+    matters only if it is the same file as an output. If an output is `-`, everything else that the command prints goes
+    to standard error.
 
-    Raises:
-        HsmctlError: as `check_outputs`.
+    Raises HsmctlError if `check_outputs` refuses an output file.
     """
     inputs: list[Path] = []
     outputs: list[tuple[Path, FileKind]] = []
@@ -35,7 +39,7 @@ def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
         paths = _paths_in(ctx.params.get(name, session.typed.get(name)))
         if isinstance(parameter.type, OutputPath):
             outputs += [(path, parameter.type.kind) for path in paths]
-        elif parameter.opts[0].endswith(_NAMED_PLACES) and STANDARD_OUTPUT in paths:
+        elif parameter.opts[0].endswith(_PATH_ONLY_OPTIONS) and STANDARD_OUTPUT in paths:
             raise UsageError(f"{parameter.opts[0]} -", "it cannot be standard output", "give a path")
         elif not isinstance(parameter.type, Completed | click.Choice) and not parameter.opts[0].endswith("-out"):
             inputs += paths
@@ -56,7 +60,7 @@ def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
 
 
 def _paths_in(argument: object) -> list[Path]:
-    """The texts and paths of a parameter's value, which is a tuple if the parameter repeats."""
+    """Return the texts and paths in a parameter's value as paths; a repeated parameter's value is a tuple."""
     if isinstance(argument, str | Path):
         return [Path(argument)]
     if isinstance(argument, tuple):

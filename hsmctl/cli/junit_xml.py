@@ -1,7 +1,8 @@
-"""A check as JUnit XML, which CI systems show: the verdict and every case as a test case.
+"""Writes the result of a check as JUnit XML for CI systems (`-o junit`).
 
-Critical results and warnings are failures, unknown results are errors. Characters that XML does not allow are escaped
-as in all other output, and the document is ASCII.
+`Output` calls it with a `MonitoringResult`. The overall verdict and each of its cases become test cases: critical
+results and warnings are failures, and unknown results are errors. Characters that XML does not allow are escaped as in
+all other output, and the document is ASCII.
 """
 
 from __future__ import annotations
@@ -17,7 +18,11 @@ _TAGS = {Level.CRITICAL: "failure", Level.WARNING: "failure", Level.UNKNOWN: "er
 
 
 def junit_xml(name: str, check: Check, origin: Origin, now: datetime) -> str:
-    """The XML document of the check `noun.verb`; its first test case is the verdict."""
+    """Return the XML document of a check; its first test case is the verdict.
+
+    Args:
+        name: The name of the check, such as `sync.check`.
+    """
     cases = (Case(labels={"": "verdict"}, level=check.level, says=check.says), *check.cases)
     root = Element("testsuites", {"name": "hsmctl", **_counts(cases)})
     suite = SubElement(root, "testsuite", {"name": name, "timestamp": f"{now:%Y-%m-%dT%H:%M:%S}", **_counts(cases)})
@@ -27,13 +32,13 @@ def junit_xml(name: str, check: Check, origin: Origin, now: datetime) -> str:
         if value is not None:
             SubElement(properties, "property", {"name": label, "value": printable(str(value))})
     for case in cases:
-        _write(suite, name, case)
+        _add_test_case(suite, name, case)
     indent(root)
     document: bytes = tostring(root, encoding="us-ascii", xml_declaration=True)
     return document.decode("ascii")
 
 
-def _write(suite: Element, name: str, case: Case) -> None:
+def _add_test_case(suite: Element, name: str, case: Case) -> None:
     case_name = " ".join(printable(text) for text in case.labels.values())
     element = SubElement(suite, "testcase", {"classname": name, "name": case_name})
     tag = _TAGS.get(case.level)
@@ -45,5 +50,6 @@ def _write(suite: Element, name: str, case: Case) -> None:
 
 
 def _counts(cases: Sequence[Case]) -> Mapping[str, str]:
+    """Return the XML attributes with the numbers of tests, failures and errors."""
     tags = [_TAGS.get(case.level) for case in cases]
     return {"tests": str(len(tags)), "failures": str(tags.count("failure")), "errors": str(tags.count("error"))}

@@ -1,4 +1,9 @@
-"""The tokens on which a command works with keys."""
+"""Chooses the PKCS#11 tokens that a key command works on, from its options and the context.
+
+A replica is one place where keys can be read separately: a token, or a single HSM in the lab (hsmctl's emulation). A
+real cluster is one token, reached through CloudHSM's library on a client host. The commands pass the chosen replicas to
+their services.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +18,10 @@ from hsmctl.token.rules.replica import Replica
 
 
 def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tuple[Replica, ...]:
-    """Return where key work is done: on the named cluster; else on the context's tokens, or without any on its cluster.
+    """Return the replicas of the named cluster; without one, the context's tokens or its only cluster's.
 
-    `user` is a crypto user that was chosen instead of the cluster's; the caller gives it to the replicas.
+    Args:
+        user: A crypto user that was chosen instead of the cluster's own. The caller must set it on the replicas.
     """
     context = session.connection.context
     if context.conveniences.hsms_are_tokens or (context.tokens and cluster_id is None):
@@ -24,16 +30,16 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
         raise no_token_error(context, cluster_id, missing)
     account = session.account()
     if session.reads_once:
-        account.described()  # the check of the library needs all clusters, and this answer has the named one too
+        account.described()  # one request serves both the library's check and the lookup below
     return session.connection.key_replicas(account.only(cluster_id), user)
 
 
 def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
-    """Send all work of this command on the replicas' cluster through one client host; returns the tokens there.
+    """Restrict this command to one client host (--client), and return the replicas to use there.
 
-    Raises:
-        Conflict: the context has no such host.
-        UsageError: no replica is on the host, and they do not belong to one cluster.
+    Raises Conflict if the context has no such host.
+
+    Raises UsageError if no replica is on the host, and the replicas do not belong to exactly one cluster.
     """
     connection = session.connection
     hosts = client_host_names(connection.context)
@@ -44,11 +50,11 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
             Command("client list", cluster=None),
         )
     entry_names = {entry.name for entry in connection.context.tokens if entry.is_on(host)}
-    usable = tuple(replica for replica in replicas if replica.name in entry_names or replica.is_cli_only)
-    cluster_ids = {replica.known_cluster_id for replica in usable or replicas} - {""}
+    usable_replicas = tuple(replica for replica in replicas if replica.name in entry_names or replica.is_cli_only)
+    cluster_ids = {replica.known_cluster_id for replica in usable_replicas or replicas} - {""}
     connection.named_hosts.update(dict.fromkeys(cluster_ids, host))
-    if usable:
-        return usable
+    if usable_replicas:
+        return usable_replicas
     if len(cluster_ids) != 1:
         raise UsageError(
             f"cannot use --client {host}", "the token is not on that host", "name a cluster with --cluster"

@@ -1,4 +1,7 @@
-"""Logging: warnings on standard error, more with -v, always without secrets."""
+"""Sets up logging: warnings go to standard error, more with -v, and secrets are always removed.
+
+`Session` calls `configure` before a command runs. `redacted` also cleans the tracebacks in bug reports.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ _NAME_AND_VALUE = (
     r"""(?i)((?:password|passwd|passphrase|pin|secret(?:_?access_?key)?|session_?token)["']?\s*[=:]\s*)"""
     r"""("[^"]*"|'[^']*'|[^\s,;)\]}]+)"""
 )
-"""Compiled when the first record is written, because most runs write none."""
+"""Matches the name of a secret, such as `password=`, and its value. It is compiled only when the first record is
+written, because most runs write none."""
 _LEVELS_BY_VERBOSITY = (logging.WARNING, logging.INFO, logging.DEBUG)
 
 
@@ -23,26 +27,28 @@ class RedactingFormatter(logging.Formatter):
     """Formats a record including its traceback, then removes secrets."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The record's text without secrets and control characters."""
+        """Return the record's text without secrets and control characters."""
         return "\n".join(map(printable, redacted(super().format(record)).split("\n")))
 
 
 class _Handler(logging.StreamHandler[TextIO]):
+    """Writes a record after erasing the progress line, so that the two do not mix."""
+
     def emit(self, record: logging.LogRecord) -> None:
         with LINE.hidden():
             super().emit(record)
 
 
 def redacted(text: str) -> str:
-    """The text without known secrets, private keys, and the values after `password=`, `pin:` and similar names."""
+    """Return the text without known secrets, private keys, and values after names such as `password=`."""
     return re.sub(_NAME_AND_VALUE, r"\1•••", re.sub(_PEM, r"-----BEGIN \1----- •••", redact(text)))
 
 
 def configure(verbosity: int, stream: TextIO) -> None:
     """Write log records to the stream: those of hsmctl from the chosen level up, those of libraries from WARNING up."""
     root = logging.getLogger()
-    for earlier in [handler for handler in root.handlers if isinstance(handler.formatter, RedactingFormatter)]:
-        root.removeHandler(earlier)
+    for old_handler in [handler for handler in root.handlers if isinstance(handler.formatter, RedactingFormatter)]:
+        root.removeHandler(old_handler)
     handler = _Handler(stream)
     handler.setFormatter(RedactingFormatter("%(levelname)s %(name)s: %(message)s"))
     root.addHandler(handler)

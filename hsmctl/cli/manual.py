@@ -1,4 +1,7 @@
-"""The pages of the manual: rendered and paged on a terminal, as they are stored in a pipe."""
+"""Prints pages of the manual and other long texts, for commands such as `hsmctl help`.
+
+On a terminal, a page is formatted and goes through a pager if it is too long. In a pipe it stays plain Markdown.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,10 @@ def show_page(session: Session, name: str) -> int:
 
 
 def show_text(session: Session, text: str) -> int:
-    """Print a text of hsmctl's own; on a terminal with fewer lines through a pager, as man does."""
+    """Print a text, through a pager if it does not fit the terminal, and return the exit code.
+
+    Control characters are not escaped, so the text must be hsmctl's own.
+    """
     LINE.end()
     out = session.out
     text = out.adapted(text.removesuffix("\n"))

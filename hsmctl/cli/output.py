@@ -1,7 +1,11 @@
-"""Writes all output: the answer alone on standard output; progress, warnings and errors on standard error.
+"""Writes all output: the answer to standard output, and progress, warnings and errors to standard error.
 
-Tables are for people, `name` for shells, JSON for programs, `nagios`, `prometheus` and `junit` for monitoring and CI.
-Control characters in text are always escaped; colour and the width of the terminal matter only on a terminal.
+A command's answer is a document (a dataclass) with a `View` that says how it becomes text. `Session.show` passes both
+to `Output.answer`, which writes the format that `-o` has chosen: tables for people, `name` for shells, JSON for
+programs, and `nagios`, `prometheus` and `junit` for monitoring and CI.
+
+Control characters in text are always escaped. Colour and width matter only on a terminal. Commands that the output
+suggests are first made runnable, which means completed with their cluster and context.
 """
 
 from __future__ import annotations
@@ -52,7 +56,7 @@ class Format(StrEnum):
 USUAL = tuple(
     output_format for output_format in Format if output_format not in (Format.CSV, Format.CYCLONEDX, Format.OCSF)
 )
-"""The formats of every command."""
+"""The formats that every command's -o parses; the others are exports of single commands."""
 
 VERDICTS = (Format.NAGIOS, Format.PROMETHEUS, Format.JUNIT)
 """The formats that only checks have."""
@@ -67,25 +71,29 @@ class Output:
     environ: Mapping[str, str]
     format: Format = Format.TABLE
     query: str | None = None
+    """The JMESPath expression of --query; None without one."""
     service: str = "HSMCTL"
     """The service name in a Nagios line."""
     colour: bool = True
     headings: bool = True
     """Whether tables have the titles of their columns."""
     shell_context: Callable[[], ShellContext] = ShellContext
-    """What suggested commands need to run in the context of this run."""
+    """Returns the options that a suggested command needs to run in the same context."""
     cluster: str | None = None
-    """The cluster that the running command is about, for suggested commands that do not know theirs."""
+    """The cluster that the running command is about; suggested commands without a cluster get this one."""
     cluster_names: Callable[[], ClusterNames] = ClusterNames
+    """Returns the names of the clusters that are known so far."""
     risk: str = ""
-    """A danger that the command leaves behind; its answer or its error begins with this sentence."""
+    """A sentence about a danger that the command leaves behind; its answer or error begins with it."""
     _has_said_risk: bool = False
 
     def check(self, *, may_check: bool) -> None:
         """Refuse a format or query that does not fit the command, before anything is done.
 
-        Raises:
-            UsageError: the format does not fit the command or the query, or the query is not JMESPath.
+        Raises UsageError if the format does not fit the command or the query, or the query is not JMESPath.
+
+        Args:
+            may_check: Whether the command is a check, and so supports the monitoring formats.
         """
         if self.format in VERDICTS and not may_check:
             raise UsageError(f"-o {self.format}", "this command is not a check", "use it with sync check")
@@ -97,7 +105,7 @@ class Output:
     def answer(
         self, view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...], code: int
     ) -> int:
-        """Write the document in the chosen format; returns the exit code, which for Nagios is its own."""
+        """Write the document in the chosen format, and return `code`, or the Nagios state for `-o nagios`."""
         if self.risk and self.format in (Format.TABLE, Format.WIDE):
             self.text([f"{Mark.BAD.glyph} {self.risk}"])
         elif self.risk:
@@ -107,7 +115,7 @@ class Output:
         warnings = self.runnable(warnings)
         match self.format:
             case Format.NAGIOS:
-                return self._nagios(_verdict(view, document), lab=origin.environment == "lab")
+                return self._write_nagios_result(_verdict(view, document), lab=origin.environment == "lab")
             case Format.PROMETHEUS:
                 from hsmctl.cli.prometheus_text import exposition
 
@@ -129,7 +137,7 @@ class Output:
                 self.text(view.names(document))
                 self._warn(warnings)
             case Format.TABLE | Format.WIDE:
-                self._table(view, document, now)
+                self._write_table(view, document, now)
                 self._warn(warnings)
             case Format.CSV | Format.CYCLONEDX | Format.OCSF:
                 self.write(view.exports[self.format](document).removesuffix("\n"))
@@ -139,7 +147,7 @@ class Output:
         return code
 
     def runnable(self, document: T) -> T:
-        """Return the document or text with commands that run as they are printed."""
+        """Return the document or text with the cluster and context added to each suggested command."""
         if type(document) is str:
             return document
         in_one_line = self.format in (Format.JSON, Format.JSONL, *VERDICTS)
@@ -159,9 +167,9 @@ class Output:
 
     def text(self, lines: Iterable[str]) -> None:
         """Write lines of text to standard output."""
-        draw = self._drawing(self.stdout)
+        adapt = self._line_adapter(self.stdout)
         for line in lines:
-            self.write(draw(self.runnable(line)))
+            self.write(adapt(self.runnable(line)))
 
     def text_on_stderr(self, text: str) -> None:
         """Write several lines to standard error."""
@@ -183,19 +191,19 @@ class Output:
     def say(self, line: str) -> None:
         """Write one line to standard error."""
         with LINE.hidden():
-            self.stderr.write(self._drawn(self.runnable(line), self.stderr) + "\n")
+            self.stderr.write(self._adapt_line(self.runnable(line), self.stderr) + "\n")
             self.stderr.flush()
 
     def prompt(self, question: str) -> None:
-        """Write a question to standard error, and stay in its line."""
-        self.stderr.write(self._drawn(question, self.stderr) + " ")
+        """Write a question to standard error, without a line break."""
+        self.stderr.write(self._adapt_line(question, self.stderr) + " ")
         self.stderr.flush()
 
     def progress(self, title: str) -> AbstractContextManager[None]:
-        """Show on a terminal what the work in this context is doing, whenever it is silent."""
+        """Return a context manager that shows a progress line on a terminal while the command is silent."""
         if not self.interactive or self.environ.get("TERM", "dumb") == "dumb":
             return nullcontext()
-        return LINE.shown(title, self.stderr, self._drawing(self.stderr))
+        return LINE.shown(title, self.stderr, self._line_adapter(self.stderr))
 
     def adapted(self, text: str) -> str:
         """Return a text of hsmctl's own without the styles and characters that standard output does not support."""
@@ -208,13 +216,17 @@ class Output:
         return text
 
     def say_risk(self) -> None:
-        """Write the danger to standard error, once, before the last words of a command that did not finish."""
+        """Write `risk` to standard error, at most once, for a command that did not finish."""
         if self.risk and not self._has_said_risk:
             self._has_said_risk = True
             self.say("hsmctl: " + self.risk)
 
     def error(self, error: HsmctlError, code: int, *, lab: bool = False) -> int:
-        """Write the error in the chosen format; returns the exit code."""
+        """Write the error in the chosen format, and return the exit code.
+
+        Args:
+            lab: Whether the command ran against the emulation, which a Nagios line then says.
+        """
         message = self.runnable(str(error))
         hint = self.runnable(error.hint)
         if self.risk:
@@ -225,7 +237,7 @@ class Output:
             self._status(Level.UNKNOWN, message, {}, lab=lab)
             return Level.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):
-            fields = {"code": _code(error, code), "message": message, "hint": hint or None, "exit": int(code)}
+            fields = {"code": _error_code(error, code), "message": message, "hint": hint or None, "exit": int(code)}
             self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
         self.say_risk()
@@ -235,7 +247,7 @@ class Output:
         return code
 
     def advise(self, hint: str) -> None:
-        """After a table, name on standard error the setting that gives a fuller answer."""
+        """Write a hint to standard error after a table, such as a setting that gives a fuller answer."""
         if self.format in (Format.TABLE, Format.WIDE):
             self.flush()
             self._say_hint(hint)
@@ -251,7 +263,7 @@ class Output:
 
     @property
     def is_read_at_once(self) -> bool:
-        """Return whether the answer is a short table on a terminal, and not for a script, a log or a mail."""
+        """Return whether a person reads the answer now: the default table format on a terminal."""
         return self.format is Format.TABLE and self.stdout.isatty()
 
     @property
@@ -268,7 +280,7 @@ class Output:
         else:
             self.write(indented(matches))
 
-    def _table(self, view: View[T], document: T, now: datetime) -> None:
+    def _write_table(self, view: View[T], document: T, now: datetime) -> None:
         """Write a table or details; if there is nothing to show, say so on standard error."""
         if view.nothing and not view.items(document):
             self.say(view.nothing)
@@ -278,7 +290,7 @@ class Output:
         )
         self.text(line for line in lines if self.headings or not isinstance(line, Heading))
 
-    def _nagios(self, check: Check, *, lab: bool) -> int:
+    def _write_nagios_result(self, check: Check, *, lab: bool) -> int:
         self._status(check.level, check.says, check.figures, lab=lab)
         return check.level
 
@@ -290,7 +302,7 @@ class Output:
         performance_data = " ".join(f"{name}={value}" for name, value in figures.items())
         if performance_data:
             line += f" | {performance_data}"
-        self.write(self._drawn(line, self.stdout))
+        self.write(self._adapt_line(line, self.stdout))
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for warning in warnings:
@@ -312,41 +324,41 @@ class Output:
         os.dup2(os.open(os.devnull, os.O_WRONLY), self.stdout.fileno())
         return Unreachable("standard output", error.strerror or str(error))
 
-    def _drawn(self, line: str, stream: TextIO) -> str:
+    def _adapt_line(self, line: str, stream: TextIO) -> str:
         """Return the line with the colours and characters that the stream supports."""
-        return self._drawing(stream)(line)
+        return self._line_adapter(stream)(line)
 
     def _has_colour(self, stream: TextIO) -> bool:
         return self.colour and stream.isatty() and not self.environ.get("NO_COLOR")
 
-    def _drawing(self, stream: TextIO) -> Callable[[str], str]:
+    def _line_adapter(self, stream: TextIO) -> Callable[[str], str]:
         """Return a function that adapts lines to the stream, whose abilities are determined only once."""
         coloured = self._has_colour(stream)
-        plain = _is_ascii_only(stream, self.environ)
-        if not plain and not coloured:
-            return _safe
+        is_ascii = _is_ascii_only(stream, self.environ)
+        if not is_ascii and not coloured:
+            return _escape_controls
         from hsmctl.cli.terminal_text import ascii_only, coloured_mark
 
         def draw(line: str) -> str:
-            line = _safe(line)
+            line = _escape_controls(line)
             if coloured:
                 line = coloured_mark(line)
-            if plain:
+            if is_ascii:
                 line = ascii_only(line)
             return line
 
         return draw
 
 
-def _safe(line: str) -> str:
-    """Return the line without control characters."""
+def _escape_controls(line: str) -> str:
+    """Return the line with tabs expanded and control characters escaped."""
     if line.isprintable():
         return line
     return printable(line.expandtabs())
 
 
 def envelope(view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...]) -> dict[str, object]:
-    """Return the document around every answer, for `indented`."""
+    """Return the JSON object that wraps an answer with its schema, time, origin and warnings."""
     return {
         "schema": f"hsmctl/{view.schema}",
         "generated_at": now,
@@ -383,7 +395,7 @@ def _bad_query(error: ValueError | TypeError) -> UsageError:
     return UsageError("--query", " ".join(str(error).split()), "see jmespath.org")
 
 
-def _code(error: HsmctlError, code: int) -> str:
+def _error_code(error: HsmctlError, code: int) -> str:
     """Return the code of the error: its PKCS#11 return value if it has one, else the name of its exit code."""
     if isinstance(error, DeviceError) and error.ckr:
         return error.ckr
@@ -391,7 +403,7 @@ def _code(error: HsmctlError, code: int) -> str:
 
 
 def _verdict(view: View[T], document: T) -> Check:
-    """Return the verdict of the document; `Output.check` has refused commands without one."""
+    """Return the document's result for the monitoring formats, which only checks have."""
     if view.check is None:
         raise UsageError(view.schema, "it is not a check", "-o json")
     return view.check(document)

@@ -1,7 +1,8 @@
-"""Options and arguments that many commands have: the time limit, the cluster, and names that the shell completes.
+"""The click options, arguments and parameter types that many commands share.
 
-An option lists its old names after its first long one. A command declares one way to give the cluster; `Verb` accepts
-the other too.
+They cover the time limit, the cluster, output files, and names that the shell completes. In an option's declaration,
+the names after the first long one are old names, which still work but are not shown. A command declares the cluster
+either as an argument or as --cluster; `Verb`, the command class in `verb.py`, accepts the other form too.
 """
 
 from __future__ import annotations
@@ -31,12 +32,13 @@ F = TypeVar("F", bound=Callable[..., object])
 _CLUSTER = "--cluster"
 _CLUSTER_AS_IN_AWS = "--cluster-id"
 _PROGRAM_LINE = "hsmctl.program_line"
+"""The key in click's `ctx.meta` for the words after `--`."""
 _AS_OPTION: Mapping[str, str] = {"cluster": _CLUSTER, "clusters": _CLUSTER, "out": "--out"}
-"""Arguments that can be given as an option too."""
+"""For each argument that can also be given as an option, the name of that option."""
 
 
 class Completed(click.types.StringParamType):
-    """Text for which the shell offers names of one kind, such as those of clusters."""
+    """The type of a text for which the shell completes names of one kind, such as "cluster"."""
 
     def __init__(self, kind: str) -> None:
         self.kind = kind
@@ -66,7 +68,7 @@ class OutputPath(click.Path):
 
 
 CLUSTER_NAME = Completed("cluster")
-"""A cluster by its id or its name; the command gets the id."""
+"""The type of a parameter that takes a cluster's id or name; the command always gets the id."""
 
 
 class Rare(click.Option):
@@ -74,11 +76,11 @@ class Rare(click.Option):
 
 
 class OrCluster(click.Argument):
-    """Declares an argument that can name a cluster among other things; --cluster gives it too, as typed."""
+    """An argument that can name a cluster or something else. --cluster can replace it, and is passed as typed."""
 
 
 class OrClusterId(OrCluster):
-    """Declares such an argument for a command that needs the id: --cluster takes a name too, and gives the id."""
+    """Like `OrCluster`, but a name that is given with --cluster is converted to the cluster's id."""
 
 
 only_cluster_option = click.option(
@@ -92,18 +94,24 @@ def overrides_check(parameter: click.Parameter) -> bool:
 
 
 def is_rare(parameter: click.Parameter) -> bool:
-    """Return whether help and forms fold this parameter away. A refusal names the option that overrides it."""
+    """Return whether a parameter appears only in --help-all, and under Advanced in forms.
+
+    That includes the overrides of safety checks, because a refusal names the option that overrides it.
+    """
     return isinstance(parameter, Rare) or overrides_check(parameter)
 
 
 class ProgramLine(click.Argument):
-    """The words after `--`: another program with its arguments. `Verb` takes them off before click parses the rest."""
+    """An argument for the words after `--`, which are another program's command line.
+
+    `Verb` removes them before click parses the rest.
+    """
 
     def __init__(self, names: Sequence[str]) -> None:
         super().__init__(names, nargs=-1, required=False, metavar="[-- COMMAND...]")
 
     def take_off(self, ctx: click.Context, words: Sequence[str]) -> list[str]:
-        """Keep the program's words, and return those of hsmctl."""
+        """Store the words after `--` in the click context, and return the words before it."""
         own_words = list(takewhile(lambda word: word != "--", words))
         ctx.meta[_PROGRAM_LINE] = words[len(own_words) + 1 :]
         return own_words
@@ -112,12 +120,12 @@ class ProgramLine(click.Argument):
         """Add nothing: the parser never sees these words."""
 
     def consume_value(self, ctx: click.Context, opts: object) -> tuple[tuple[str, ...], ParameterSource]:  # noqa: ARG002 - click's signature
-        """Return the words that were taken off."""
+        """Return the stored words of the other program as this argument's value."""
         return program_words(ctx), ParameterSource.COMMANDLINE
 
 
 def program_words(ctx: click.Context) -> tuple[str, ...]:
-    """Return what a `ProgramLine` has taken off this command line."""
+    """Return the words after `--` that a `ProgramLine` has stored; empty if there are none."""
     return tuple(ctx.meta.get(_PROGRAM_LINE, ()))
 
 
@@ -130,7 +138,13 @@ def default_limit(overall: str = USUAL_LIMIT) -> str:
 
 
 def timeout_option(*, says: str = "Time limit.") -> Callable[[F], F]:
-    """Add the option --timeout, whose old name is --deadline, to a command that ends by `base.time_limit` itself."""
+    """Return the option --timeout, for a command that keeps to `base.time_limit` by itself.
+
+    Its old name is --deadline.
+
+    Args:
+        says: The first sentence of the option's help.
+    """
     return click.option(
         "--timeout",
         "--deadline",
@@ -142,13 +156,13 @@ def timeout_option(*, says: str = "Time limit.") -> Callable[[F], F]:
 
 
 def current_names(option: click.Parameter) -> Sequence[str]:
-    """Return the names for help texts and the shell: up to the first long one, because old names follow it."""
+    """Return an option's names without the old ones, which follow its first long name."""
     first_long = next((index for index, name in enumerate(option.opts) if name.startswith("--")), 0)
     return option.opts[: first_long + 1]
 
 
 def named_for_help(option: click.Option) -> click.Option:
-    """Return the option with its current names only."""
+    """Return the option, or a copy of it, without its old names."""
     names = current_names(option)
     if len(names) == len(option.opts):
         return option
@@ -158,9 +172,10 @@ def named_for_help(option: click.Option) -> click.Option:
 
 
 def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
-    """Return the second way to give the cluster or the output file: an option for an argument, or the reverse.
+    """Return a second parameter for the cluster or the output file: an option for an argument, or the reverse.
 
-    That argument comes last, so commands with optional or repeated arguments have only the option.
+    An added argument comes last, so a command with optional or repeated arguments gets none. Return None if there is no
+    second form.
     """
     arguments = [parameter for parameter in parameters if isinstance(parameter, click.Argument)]
     all_arguments_fixed = all(argument.required and argument.nargs == 1 for argument in arguments)
@@ -185,7 +200,7 @@ def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
 
 
 def accept_cluster_id(parameters: Iterable[click.Parameter | None]) -> None:
-    """Give --cluster the name that it has in aws and cloudhsm-cli too."""
+    """Add the alias --cluster-id, as in aws and cloudhsm-cli, to each --cluster among the parameters."""
     for parameter in parameters:
         if parameter is not None and _CLUSTER in parameter.opts:
             parameter.opts.append(_CLUSTER_AS_IN_AWS)
@@ -201,7 +216,7 @@ def has_option(words: Iterable[str], option: str) -> bool:
     return False
 
 
-def _user_name(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
+def _validate_user_name(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
     if text is None:
         return ""
     from hsmctl.host.rules.user import check_name
@@ -213,6 +228,6 @@ crypto_user_option = click.option(
     "--crypto-user",
     cls=Rare,
     metavar="NAME",
-    callback=_user_name,
+    callback=_validate_user_name,
     help="Crypto user of the cluster to log in as. Default: the configured one.",
 )

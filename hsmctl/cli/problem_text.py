@@ -1,4 +1,8 @@
-"""A problem as text: one line that says what and where, a few that say why, and the next step below them."""
+"""Formats the problems that checks find, in the same way for every command.
+
+A command converts each finding to a `ProblemText` and passes them to `problem_lines`. Each gets a headline that says
+what is wrong and where, indented notes that say why, and the next steps.
+"""
 
 from __future__ import annotations
 
@@ -14,19 +18,22 @@ MORE_IN_WIDE = "Evidence: -o wide"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProblemText:
-    """What people read of one problem."""
+    """The parts of the text about one problem."""
 
     mark: Mark
+    """The symbol for its severity, which begins the headline."""
     places: tuple[str, ...] = ()
     """The clusters or hosts that have it."""
     says: str
+    """The headline, which says what is wrong."""
     notes: tuple[str, ...] = ()
+    """Further lines that explain it."""
     steps: tuple[Fix, ...] = ()
-    """What can be done now."""
+    """The next steps, each a command, a sentence or both."""
 
 
 def problem_lines(problems: Iterable[ProblemText]) -> Iterator[str]:
-    """Yield the problems in their order; one that several places have is written once."""
+    """Yield the lines of the problems in their order; a problem of several places is written once."""
     for problem in _merge_places(problems):
         headline = problem.says
         if problem.places:
@@ -37,7 +44,11 @@ def problem_lines(problems: Iterable[ProblemText]) -> Iterator[str]:
 
 
 def with_next_steps(table_lines: Sequence[str], steps: Sequence[str | None]) -> Iterator[str]:
-    """Yield a table with the next step of each row below it."""
+    """Yield the lines of a table, with each row's next step below the row.
+
+    Args:
+        table_lines: The heading, then one line for each row.
+    """
     yield from table_lines[:1]
     for line, step in zip(table_lines[1:], steps, strict=True):
         yield line
@@ -46,21 +57,22 @@ def with_next_steps(table_lines: Sequence[str], steps: Sequence[str | None]) -> 
 
 
 def _step_lines(steps: Iterable[Fix]) -> Iterator[str]:
-    """Yield the steps. A command has its line to itself, below the sentence about it, and is never wrapped."""
-    said = ""
+    """Yield the next steps. A command gets its own line below its explanation, and is never wrapped."""
+    explanation = ""
     for step in filter(None, steps):
-        if step.command and step.says not in ("", said):
-            said = step.says
-            yield f"  {said[0].upper()}{said[1:].removesuffix('.')}."
+        if step.command and step.says not in ("", explanation):
+            explanation = step.says
+            yield f"  {explanation[0].upper()}{explanation[1:].removesuffix('.')}."
         yield from advice_lines("  next: ", step.command or step.says)
 
 
 def _merge_places(problems: Iterable[ProblemText]) -> Iterable[ProblemText]:
+    """Merge the problems that differ only in their places and next steps."""
     merged: dict[ProblemText, ProblemText] = {}
     for problem in problems:
-        cause = replace(problem, places=(), steps=())
-        earlier = merged.get(cause, cause)
+        merge_key = replace(problem, places=(), steps=())
+        earlier = merged.get(merge_key, merge_key)
         places = dict.fromkeys((*earlier.places, *problem.places))
         steps = dict.fromkeys((*earlier.steps, *problem.steps))
-        merged[cause] = replace(cause, places=tuple(places), steps=tuple(steps))
+        merged[merge_key] = replace(merge_key, places=tuple(places), steps=tuple(steps))
     return merged.values()

@@ -1,4 +1,8 @@
-"""One line on a terminal that shows what a silent command is doing and for how long; it is erased afterwards."""
+"""Shows one line on the terminal that says what a silent command is doing, and for how long.
+
+`Output.progress` shows the line while a command runs. It appears after a second without output, and is erased before
+anything else is printed. Services report their work to the logger `PROGRESS`, whose newest message the line includes.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,10 @@ _ERASE = "\r\x1b[K"
 
 
 class ProgressLine(logging.Handler):
-    """The line, drawn by a thread of its own. Whoever writes to the terminal or asks a question hides it first."""
+    """A log handler whose newest message is drawn by a background thread.
+
+    Code that writes to the terminal or prompts must do so inside `hidden`.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -39,13 +46,17 @@ class ProgressLine(logging.Handler):
         self._record = record
 
     @contextmanager
-    def shown(self, title: str, stream: TextIO, adapted: Callable[[str], str]) -> Iterator[None]:
-        """Show the line on a terminal while the work in the context is silent; `adapted` adds colours."""
+    def shown(self, title: str, stream: TextIO, adapt: Callable[[str], str]) -> Iterator[None]:
+        """Show the line whenever the code in the `with` block is silent.
+
+        Args:
+            adapt: Adapts a line to the terminal's colours and characters.
+        """
         self._stream = stream
         self._record = None
         self._silent_since = time.monotonic()
         PROGRESS.addHandler(self)
-        threading.Thread(target=self._run, args=(title, stream, adapted), daemon=True).start()
+        threading.Thread(target=self._run, args=(title, stream, adapt), daemon=True).start()
         try:
             yield
         finally:
@@ -66,26 +77,27 @@ class ProgressLine(logging.Handler):
                 self._silent_since = time.monotonic()
 
     def end(self) -> None:
-        """Erase the line for good."""
+        """Erase the line and stop drawing it."""
         if self._stream is not None:
             with self._drawing_lock:
                 self._erase()
                 self._stream = None
 
-    def _run(self, title: str, stream: TextIO, adapted: Callable[[str], str]) -> None:
+    def _run(self, title: str, stream: TextIO, adapt: Callable[[str], str]) -> None:
+        """Redraw the line at intervals, until it is ended or shown on another stream."""
         began = time.monotonic()
         while self._stream is stream:
             time.sleep(_REDRAW_SECONDS)
             with self._drawing_lock, suppress(OSError, ValueError, termios.error):  # the terminal may be gone
                 now = time.monotonic()
                 is_silent = not self._hidden_depth and now - self._silent_since >= _QUIET_SECONDS
-                if self._stream is stream and is_silent and _is_free(stream):
+                if self._stream is stream and is_silent and _may_draw_on(stream):
                     text = f"{Mark.PENDING.glyph} {title} ({lasting(timedelta(seconds=int(now - began)))})"
                     if self._record:
                         text += f": {self._record.getMessage()}"
                     width = os.get_terminal_size(stream.fileno()).columns or 80
                     # The cursor returns to the start, so that the prompt of another program overwrites the line.
-                    stream.write(f"{_ERASE}{adapted(text[: width - 1])}\r")
+                    stream.write(f"{_ERASE}{adapt(text[: width - 1])}\r")
                     stream.flush()
                     self._is_drawn = True
 
@@ -97,11 +109,11 @@ class ProgressLine(logging.Handler):
                 self._stream.flush()
 
 
-def _is_free(terminal: TextIO) -> bool:
-    """Whether the command is in the foreground, and no pager or password prompt has switched the echo off."""
+def _may_draw_on(terminal: TextIO) -> bool:
+    """Return whether the command is in the foreground, and no pager or prompt has switched the echo off."""
     descriptor = terminal.fileno()
     return os.tcgetpgrp(descriptor) == os.getpgrp() and bool(termios.tcgetattr(descriptor)[3] & termios.ECHO)
 
 
 LINE = ProgressLine()
-"""A process has one terminal, so it has one line."""
+"""The progress line of this process, which has only one terminal."""

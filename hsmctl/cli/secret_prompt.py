@@ -1,4 +1,8 @@
-"""Asks for a password, PIN or passphrase at the terminal."""
+"""Prompts at the terminal for a password, PIN, passphrase or MFA code, without echoing it.
+
+`Session.ask` calls it for a secret that is not stored anywhere. The command's time limit is paused while the operator
+types.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +18,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.cli.progress_line import LINE
 
 AT_TERMINAL = "run the command in a terminal"
+"""The default advice for a prompt that fails because there is no terminal."""
 
 
 def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
@@ -26,7 +31,7 @@ def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
     """
     if not sys.stdin.isatty():
         raise UsageError(prompt, "cannot prompt without a terminal", hint)
-    typed = _typed(prompt)
+    typed = _read_without_echo(prompt)
     if not typed:
         raise UsageError(prompt, "nothing was typed", "try again")
     if not typed.isprintable():
@@ -47,14 +52,15 @@ def ask_mfa_code(prompt: str) -> Secret:
     if sys.stdin.isatty() and threading.current_thread() is not threading.main_thread():
         # Ctrl-C or a time limit would end the program while this thread has switched the echo off.
         atexit.register(termios.tcsetattr, sys.stdin, termios.TCSANOW, termios.tcgetattr(sys.stdin))
-    typed = _typed(prompt)
+    typed = _read_without_echo(prompt)
     if not typed:
         hint = "type it in a terminal, for hsmctl or aws; unattended runs need a profile without mfa_serial"
         raise Denied("no AWS credentials", "the profile needs an MFA code, and none was given", hint)
     return Secret(typed)
 
 
-def _typed(prompt: str) -> str:
+def _read_without_echo(prompt: str) -> str:
+    """Prompt and read one line without echo; return an empty text at the end of the input."""
     from getpass import getpass
 
     try:

@@ -1,4 +1,13 @@
-"""One run of the command line: its shared options, its connection and its output."""
+"""The `Session`: everything that a command needs for one run of the command line.
+
+`app/root.py` creates it, as does `app/forms.py` for a form of the terminal UI, and each command gets it as its first
+argument. It holds the options that all commands share, opens the `Connection` to the chosen context (a named group of
+settings) on first use, and prints the answer with `show`. Its function fields lead to code in packages that `cli` may
+not import.
+
+The lab is hsmctl's emulation of CloudHSM. A replica is one place where keys can be read separately: a PKCS#11 token, or
+a single HSM in the lab.
+"""
 
 from __future__ import annotations
 
@@ -37,8 +46,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 ALL = "all"
-"""Means every region."""
+"""The value of --regions that means every region."""
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
+"""A function that opens a connection, given the settings and a function that prompts for secrets."""
 
 
 @dataclass(kw_only=True)
@@ -48,19 +58,19 @@ class Session:
     out: Output
     environ: Mapping[str, str]
     playbook: Callable[[Connection, str], Playbook]
-    """Finds what runs the plans of a noun; only the command tree knows every area."""
+    """Returns the playbook, which has the functions that run the steps, for the noun that a plan names."""
     with_warnings: Callable[[Connection, Plan], Plan]
-    """Adds what other areas have to say about a plan."""
+    """Adds the warnings of other packages to a plan, such as those about drift."""
     with_guards: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
     """Adds the checks of keys and network paths to a plan that adds or deletes HSMs, with the operator's waivers."""
     check_clients: Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]] = lambda *_: {}
-    """Checks the client hosts of a cluster within so many seconds."""
+    """Checks the client hosts of a cluster within a time limit in seconds."""
     blocked_zones: Callable[[Connection, Cluster], Mapping[str, int]] = lambda _, __: {}
     """Counts by zone the clients that could not reach a new HSM there."""
     with_clients: Callable[[Connection, Plan, ClientOptions], Plan] = lambda _, plan, __: plan
-    """Adds the client hosts to a plan that adds or deletes HSMs."""
+    """Adds updates of the client hosts, or warnings about them, to a plan that adds or deletes HSMs."""
     end_if_parked: Callable[[Session, Cluster], None] = lambda _, __: None
-    """Answers for a check that needs HSMs if the cluster is parked, and then ends the command."""
+    """Ends a check with an answer if the cluster is parked, which means kept without HSMs on purpose."""
     complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
     """Finds the names of a kind that begin with a text, for the shell."""
     read_ahead: Callable[[Connection], None] = lambda _: None
@@ -76,9 +86,9 @@ class Session:
     logs: bool = True
     """Whether log records are written to the standard error of this run."""
     hand_over: Callable[[Plan], None] | None = None
-    """Receives a plan instead of it being confirmed and run here."""
+    """If set, it receives a command's plan, which is then not confirmed or run here. Forms use it."""
     reads_once: bool = False
-    """Whether the command ends after one answer, so that it need not ask AWS the same twice."""
+    """Whether the command ends after one answer, so that AWS's answers can be cached."""
     passphrase_option: str = ""
     """The option of the running command for a file with the passphrase of a key; empty if it has none."""
     default_admin: str = ""
@@ -86,6 +96,7 @@ class Session:
     typed_command: Command | None = None
     """The running command as it was typed, without secrets and the options that choose the context."""
     _account: str | None = None
+    """The id of the AWS account, once `check_account` has read it."""
 
     def __post_init__(self) -> None:
         self.out.shell_context = self.shell_context
@@ -110,7 +121,10 @@ class Session:
         return self.connected(load(replace(self.flags, context=context, lab=context == "lab"), self.environ))
 
     def locations(self, regions: Iterable[tuple[str, str]]) -> str:
-        """Name these pairs of context and region with their accounts; "" is the chosen context."""
+        """Return a text that names the account and regions of these pairs of context name and region.
+
+        An empty context name means the chosen context.
+        """
         regions_by_context: dict[str, list[str]] = {}
         for context, region in regions:
             regions_by_context.setdefault(context, []).append(region)
@@ -132,14 +146,17 @@ class Session:
 
     @property
     def local_state(self) -> Connection:
-        """Return the connection without a context, for the state on this machine that the chosen context uses."""
+        """Return a connection without a context, for the local state folder that the chosen context uses."""
         if settings := self._emulator_settings:
             return self.connected(replace(settings, context=Context()))
         return self.without_context
 
     @property
     def stored(self) -> Connection:
-        """Return the connection for holds and earlier checks: the context's if it loads, else this machine's."""
+        """Return the connection for reading stored holds and earlier checks.
+
+        It is that of the chosen context if this can be loaded, and otherwise one for the state on this machine.
+        """
         try:
             return self.connection
         except Conflict:  # there is no lab, so it has no shared state either
@@ -167,7 +184,7 @@ class Session:
 
     @property
     def shell_flags(self) -> Flags:
-        """Return the options that choose this run's context in another shell, which may not have its HSMCTL_CONTEXT."""
+        """Return the options that select this run's context in a shell without its HSMCTL_CONTEXT."""
         flags = self.flags
         variable = self.environ.get("HSMCTL_CONTEXT")
         if flags.context or flags.lab or not variable:
@@ -177,20 +194,23 @@ class Session:
         return replace(flags, context=variable)
 
     def cluster_names(self) -> ClusterNames:
-        """Return the names of the clusters that this run has read; it asks nothing."""
+        """Return the names of the clusters that this run has already read, without a request to AWS."""
         if "connection" in vars(self) and "account" in vars(self.connection):
             return self.connection.account.names
         return ClusterNames()
 
     def suggest(self, command: Command) -> None:
-        """Name the command to run next, on standard error; other formats than tables, and forms, get none."""
+        """Print the command to run next on standard error; only after a table, and not in a form."""
         if self.out.format in (Format.TABLE, Format.WIDE) and self.hand_over is None:
             self.out.flush()
             self.out.say("next: " + command)
 
     @property
     def names_lab(self) -> bool:
-        """Return whether this run uses a lab; without a connection, options, environment and settings decide."""
+        """Return whether this run uses a lab.
+
+        If no connection is open, the options, the environment and the settings decide.
+        """
         if "connection" in vars(self):
             return self.connection.context.environment is ContextKind.LAB
         return self.flags.lab or chosen(self.flags, self.environ) == LAB or self._emulator_settings is not None
@@ -207,7 +227,11 @@ class Session:
         return None
 
     def begin(self, *, may_check: bool) -> None:
-        """Apply the shared options, and refuse formats that the command does not have."""
+        """Apply the shared options, and refuse formats that the command does not have.
+
+        Args:
+            may_check: Whether the command is a check, and so supports the monitoring formats.
+        """
         self.out.query = self._text("query")
         default_format = Format.TABLE if self.out.query is None else Format.JSON
         self.out.format = Format(self._text("output") or default_format)
@@ -250,7 +274,7 @@ class Session:
                     connection.aws.ask_now()
 
     def account(self) -> Account:
-        """Return the context's account; a command that reads once keeps its answers until it changes something."""
+        """Return the context's AWS account; with `reads_once`, it caches answers until something is changed."""
         if self.reads_once:
             self.connection.account.keep_answers()
         return self.connection.account
@@ -264,7 +288,12 @@ class Session:
         warnings: tuple[str, ...] = (),
         code: int = ExitCode.OK,
     ) -> int:
-        """Write an answer that comes from the chosen context; returns the exit code for the format."""
+        """Print a command's answer about the chosen context, and return the exit code.
+
+        Args:
+            region: The region that the answer is about, if it is not the context's.
+            code: The exit code to return, unless the format has its own, as Nagios does.
+        """
         context = self.connection.context
         account = self._account or context.account_id
         shown_region = region or context.region
@@ -273,7 +302,7 @@ class Session:
         return self.out.answer(view, document, origin, self.connection.clock.now(), warnings, code)
 
     def name_skipped_hosts(self) -> None:
-        """Warn on standard error of the skipped client hosts that no answer has named."""
+        """Warn on standard error of the skipped client hosts that the answer has not mentioned."""
         if "connection" in vars(self):
             for notice in self.connection.skip_notices.take():
                 self.out.say("warning: " + notice)
@@ -286,7 +315,7 @@ class Session:
         code: int = ExitCode.OK,
         warnings: tuple[str, ...] = (),
     ) -> int:
-        """Write an answer that comes from this machine; returns the exit code."""
+        """Print an answer that needs no context, such as the version, and return the exit code."""
         own_environment = ContextKind.LAB if self.names_lab else ContextKind.AWS
         origin = Origin(environment=environment or own_environment, account=None, region=None)
         return self.out.answer(view, document, origin, self.without_context.clock.now(), warnings, code)
@@ -306,7 +335,7 @@ class Session:
         return called(text, within(self.account().clusters, "AWS", clock=self.connection.clock)).cluster_id
 
     def trailing_cluster(self, names: Sequence[str]) -> str | None:
-        """Return the id of the cluster, if the names that a command takes can be read as `NAME CLUSTER`."""
+        """Return the cluster's id if there are two names and the second is a cluster; otherwise None."""
         if len(names) == 2:
             with suppress(HsmctlError):
                 return self.cluster_id(names[1])
@@ -371,34 +400,35 @@ class Session:
         return (*named(replicas, replica_names), *(_unlisted_token(name) for name in names if "=" in name))
 
     def _text(self, name: str) -> str | None:
+        """Return the value of a shared option as text; None if it was not typed."""
         if name in self.typed:
             return str(self.typed[name])
         return None
 
     def connected(self, settings: Settings) -> Connection:
-        """Return the connection for these settings."""
+        """Return a new connection for these settings, which prompts through this session."""
         if self.connect is not None:
             return self.connect(settings, self.ask)
         return Connection(settings, self.ask)
 
     def ask(self, prompt: Prompt) -> Secret:
-        """Read the passphrase of a key file from the file that was typed for it; ask for any other secret.
+        """Prompt for a secret, or read a key's passphrase from the file that --passphrase-file names.
 
-        Raises:
-            UsageError: there is no terminal, or nothing was typed, or Ctrl-C was pressed.
-            Denied: other users can read the passphrase file.
+        Raises UsageError if there is no terminal, or nothing was typed, or Ctrl-C was pressed.
+
+        Raises Denied if other users can read the passphrase file.
         """
         if prompt.kind is PromptKind.MFA_CODE:
             return ask_mfa_code(prompt)
         file = self._text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
-        hint = self._without_terminal(prompt)
+        hint = self._hint_without_terminal(prompt)
         if prompt.kind is PromptKind.PASSWORD and prompt.owner == self.default_admin:
             hint += ", or log in as another admin with --admin NAME"
         return ask(prompt, hint)
 
-    def _without_terminal(self, prompt: Prompt) -> str:
+    def _hint_without_terminal(self, prompt: Prompt) -> str:
         """Return how to give this secret without a terminal."""
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
@@ -409,7 +439,7 @@ class Session:
         return f"{AT_TERMINAL}, or say where it is stored: " + self._place_command(prompt, f"passwords.{prompt.owner}")
 
     def _place_command(self, prompt: Prompt, key: str) -> Command:
-        """Return the command that sets this key of the context, or that of one cluster where there are several."""
+        """Return the `config set` command that names a password's source, for the context or one cluster."""
         if not prompt.cluster or key.startswith("tokens."):
             return config_set({key: PASSWORD_SOURCE})
         from hsmctl.password.places import PasswordPlaces
@@ -417,7 +447,7 @@ class Session:
         return self.connection.use(PasswordPlaces).missing_place_command(prompt.cluster, prompt.owner)
 
     def _password_keys(self) -> dict[str, str]:
-        """Return the setting for the password of each user that the context and its tokens log in as."""
+        """Return the configuration key of each password that must be typed, by the name in its prompt."""
         if "connection" not in vars(self):
             return {}
         connection = self.connection
@@ -468,8 +498,8 @@ def _unlisted_token(name: str) -> Replica:
     """Return the token for `NAME=ADDRESS`, which the context does not list; the context's user logs in to it."""
     from hsmctl.token.rules.replica import Replica
 
-    title, _, address = name.partition("=")
-    return Replica(name=title or address, address=address)
+    token_name, _, address = name.partition("=")
+    return Replica(name=token_name or address, address=address)
 
 
 def named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, ...]:

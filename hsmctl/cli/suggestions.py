@@ -1,4 +1,9 @@
-"""Gives every suggested command in a document its cluster and its context, before any format is written."""
+"""Completes the commands that an answer suggests, so that they run as they are printed.
+
+A command's result document can contain `Advice`: text with a suggested command in it, which may not know its cluster or
+context yet. Before any format is written, `Output` calls `with_runnable_commands`. It walks through the dataclasses,
+tuples, lists and dicts of the document, and returns a copy in which each such command is complete.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +17,21 @@ from hsmctl.base.command import Advice, ShellContext, advice_in_one_line, for_cl
 
 T = TypeVar("T")
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
+"""The types that cannot contain a suggested command. `Advice` is a subclass of `str`, and is not among them."""
 
 
 def with_runnable_commands(document: T, context: ShellContext, cluster: str | None, *, in_one_line: bool = False) -> T:
-    """The document or text with complete commands. A row's own `cluster_id` counts before `cluster`."""
+    """Return the document or text with the cluster and context added to its suggested commands.
+
+    Args:
+        cluster: The cluster for commands that name none. A row's own `cluster_id` takes precedence.
+        in_one_line: Whether each piece of advice must be one line, as in JSON.
+    """
     return cast("T", _Completion(context, in_one_line=in_one_line).complete(document, cluster))
 
 
 class _Completion:
-    """One walk through a document. What its rows share, as thousands of paths share hops, is completed only once."""
+    """One walk through a document. An object that many rows share, such as a network hop, is done once."""
 
     def __init__(self, context: ShellContext, *, in_one_line: bool) -> None:
         self._context = context
@@ -29,6 +40,7 @@ class _Completion:
         """By cluster and `id` of the part; the document keeps its parts alive."""
 
     def complete(self, value: Any, cluster: str | None) -> object:  # noqa: ANN401 - any part of a document
+        """Return a part of the document with its commands completed."""
         completed = self._completed[cluster]
         if type(value) in (tuple, list):
             elements = [completed.get(id(element)) or self.complete(element, cluster) for element in value]
@@ -47,6 +59,7 @@ class _Completion:
         return row
 
     def _complete_row(self, row: Any, cluster: str | None) -> object:  # noqa: ANN401 - any dataclass
+        """Return a dataclass with its fields completed; the same object if nothing has changed."""
         cluster = getattr(row, "cluster_id", None) or cluster
         changes = {}
         for name in _field_names(row.__class__):
@@ -60,6 +73,7 @@ class _Completion:
 
 @cache
 def _field_names(kind: type) -> tuple[str, ...]:
+    """Return the names of a dataclass's fields; empty for any other class."""
     if is_dataclass(kind):
         return tuple(field.name for field in fields(kind))
     return ()

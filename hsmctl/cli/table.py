@@ -1,6 +1,8 @@
-"""Text tables: column widths as displayed, numbers right-aligned, ids shortened only on narrow terminals.
+"""Lays out the text tables, name-value lists and wrapped lines of the commands' output.
 
-This module does not depend on the kind of rows, on colours or on output streams.
+A command describes each `Column` by a title and a function that gives a row's cell; `table` returns the lines. Widths
+are measured in terminal columns, numbers can be right-aligned, and ids are shortened only on a narrow terminal. Colours
+and streams are left to `output.py`.
 """
 
 from __future__ import annotations
@@ -40,9 +42,11 @@ class Heading(str):
 
 
 def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width: int | None) -> list[str]:
-    """The rows as lines, after a heading; `width` is that of the terminal, or None without a terminal.
+    """Return a heading and a line for each row. Columns whose cells are all empty are left out.
 
-    Empty columns are left out.
+    Args:
+        wide: Whether to include the `wide` columns and to shorten nothing, as for `-o wide`.
+        width: The width of the terminal; None without a terminal.
     """
     filled_columns = [(column, [column.cell(row) for row in rows]) for column in columns if wide or not column.wide]
     shown_columns = [(column, texts) for column, texts in filled_columns if any(texts)]
@@ -50,20 +54,23 @@ def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width:
     headings = [column for column, _ in shown_columns]
     if width is not None and not wide:
         _shrink(headings, widths, width)
-    padded = [_padded(column, texts, room) for (column, texts), room in zip(shown_columns, widths, strict=True)]
+    padded = [_pad_column(column, texts, room) for (column, texts), room in zip(shown_columns, widths, strict=True)]
     lines = [_GAP.join(cells).rstrip() for cells in zip(*padded, strict=True)]
     return [*map(Heading, lines[:1]), *lines[1:]]
 
 
 def details(pairs: Sequence[tuple[str, str]]) -> list[str]:
-    """Names and values, one pair per line; pairs without a value are left out."""
+    """Return a line for each name and value, with the values aligned. Pairs without a value are left out."""
     filled_pairs = [(name, value) for name, value in pairs if value]
     width = max((len(name) for name, _ in filled_pairs), default=0)
     return [f"{name:<{width}}{_GAP}{value}" for name, value in filled_pairs]
 
 
 def display_width(text: str) -> int:
-    """The number of terminal columns of the text: East Asian characters and emoji take two, combining ones none."""
+    """Return the text's width in terminal columns.
+
+    East Asian characters and emoji take two columns, and combining characters none.
+    """
     if text.isascii():
         return len(text)
     from wcwidth import width
@@ -72,7 +79,13 @@ def display_width(text: str) -> int:
 
 
 def wrapped(first: str, words: Iterable[str], width: int | None, indent: int) -> Iterator[str]:
-    """The words in lines of this width; not for commands, which are never wrapped because people copy them."""
+    """Yield the words in lines of at most this width. Do not use it for commands, which people copy.
+
+    Args:
+        first: A label before the first word, padded to `indent`; empty for none.
+        width: None for `USUAL_WIDTH`.
+        indent: The indentation of the following lines.
+    """
     columns = width or USUAL_WIDTH
     line = ""
     if first:
@@ -97,8 +110,8 @@ def _shrink(columns: Sequence[Column[T]], widths: list[int], width: int) -> None
         widths[max(shrinkable, key=widths.__getitem__)] -= 1
 
 
-def _fitted(text: str, width: int) -> str:
-    """The text, shortened to this number of terminal columns."""
+def _shorten_to_width(text: str, width: int) -> str:
+    """Return the text, shortened in the middle to this number of terminal columns."""
     fitted = text
     length = width
     while display_width(fitted) > width:
@@ -107,11 +120,11 @@ def _fitted(text: str, width: int) -> str:
     return fitted
 
 
-def _padded(column: Column[T], cells: Sequence[str], width: int) -> list[str]:
-    """Title and cells of a column, each with this number of terminal columns."""
+def _pad_column(column: Column[T], cells: Sequence[str], width: int) -> list[str]:
+    """Return the title and the cells of a column, each padded or shortened to this width."""
     pad = str.rjust if column.right else str.ljust
     texts = [column.title, *cells]
     if all(map(str.isascii, texts)) and max(map(len, texts)) <= width:
         return [pad(text, width) for text in texts]
-    fitted = [_fitted(text, width) for text in texts]
+    fitted = [_shorten_to_width(text, width) for text in texts]
     return [pad(text, width + len(text) - display_width(text)) for text in fitted]

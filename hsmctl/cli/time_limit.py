@@ -1,4 +1,8 @@
-"""A time limit for commands that wait for AWS or for a client host."""
+"""Enforces --timeout for commands that wait for AWS or for a client host.
+
+A command with the decorator `time_limited` is interrupted by an alarm signal when its time is up, wherever it waits.
+The limit itself is kept in `base/time_limit.py`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ P = ParamSpec("P")
 
 
 def time_limited() -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
-    """Add the option --timeout to a command, and end the command by it."""
+    """Return a decorator that adds --timeout to a command, and interrupts the command at that limit."""
 
     def add(function: Callable[Concatenate[Session, P], int]) -> Callable[..., int]:
         @functools.wraps(function)
@@ -30,9 +34,9 @@ def time_limited() -> Callable[[Callable[Concatenate[Session, P], int]], Callabl
 
 
 def ended_after(seconds: float) -> AbstractContextManager[None]:
-    """End what runs here after this time, wherever it waits. Only the main thread can be ended.
+    """Return a context manager that interrupts its block after this time; only on the main thread.
 
-    Raises:
-        Unreachable: the time is over. A service that reads several sources takes it as the failure of the current one.
+    Raises Unreachable when the time is over. A service that reads several sources treats that as a failure of the
+    current source.
     """
     return alarm(seconds, time_limit_error)

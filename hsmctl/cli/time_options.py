@@ -1,4 +1,4 @@
-"""The types of options that are a length of time or a point in time."""
+"""The click parameter types for a duration, as in `--timeout 10s`, and a point in time, as in `--since 24h`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import click
 
 _UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "": 1.0}
 _LONGEST = 50 * 365 * 86_400.0
-"""Longer times overflow dates and timers."""
+"""The cap for durations, in seconds; longer ones would overflow dates and timers."""
 _EARLIEST = datetime(1, 1, 2, tzinfo=UTC)
 _LATEST = datetime(9999, 12, 31, tzinfo=UTC)
 
@@ -21,7 +21,7 @@ class Seconds(click.ParamType[float]):
     name = "time"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """The time in seconds."""
+        """Return the duration in seconds."""
         if isinstance(value, float):
             return value
         match = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h|d|)", str(value))
@@ -31,23 +31,26 @@ class Seconds(click.ParamType[float]):
 
 
 class TimeOption(click.ParamType["TimeOption.Value"]):
-    """`24h`, `15m`, `2026-11-28T02:10`, `2026-11-28`, `2026-11-28T02:10+01:00`."""
+    """A point in time: a duration before now, such as `24h`, or an ISO date, such as `2026-11-28T02:10`.
+
+    A date may lack the time of day. Without an offset such as `+01:00`, it is in UTC.
+    """
 
     name = "time"
 
     @dataclass(frozen=True, slots=True)
     class Value:
-        """A typed time; `at` turns a relative one into a point in time."""
+        """A parsed time: either an absolute `moment`, or a duration `ago`."""
 
         moment: datetime | None = None
         ago: timedelta | None = None
 
         def at(self, now: datetime) -> datetime:
-            """The point in time."""
+            """Return the point in time; a duration counts back from `now`."""
             return self.moment or now - (self.ago or timedelta())
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> TimeOption.Value:
-        """The typed text as a time."""
+        """Parse the text as an ISO date, or else as a duration."""
         if isinstance(value, TimeOption.Value):
             return value
         text = str(value).strip()
@@ -65,10 +68,11 @@ class TimeOption(click.ParamType["TimeOption.Value"]):
 
 
 def in_utc(moment: datetime) -> datetime:
-    """A typed time in UTC, a day or more from the ends of the calendar, so that a margin can be added.
+    """Return the time in UTC; a time without a zone is taken as UTC.
 
-    Raises:
-        OverflowError: in UTC it is outside the calendar.
+    The result is at least about a day from the limits of `datetime`, so that a margin can be added.
+
+    Raises OverflowError if the time in UTC is outside those limits.
     """
     if moment.tzinfo is None:
         moment = moment.replace(tzinfo=UTC)

@@ -1,7 +1,11 @@
-"""Declares commands: shared options, help texts with examples, and exit codes.
+"""Turns functions into click commands, with the shared options, time limits and help of hsmctl.
 
---help describes the usual verbs and options and only names the rare ones; --help-all describes all.
-The shared options can be typed before the noun or after the verb; if one is typed twice, the later one counts.
+Commands have the form `hsmctl NOUN VERB`. The decorator `verb` makes a `Verb` from a function, and a `Noun` groups
+verbs. --help describes the usual verbs and options, and only names the rare ones; --help-all describes all.
+
+The shared options, such as -o and --context, are stored in the `Session`. They can be typed before the noun or after
+the verb; if one is typed twice, the later one counts. The cluster or the output file can often be given in two ways, as
+an argument or as an option.
 """
 
 from __future__ import annotations
@@ -54,15 +58,15 @@ VerbFunction = Callable[Concatenate[Session, P], int]
 
 _SHARED_TITLE = "Options of every command"
 _WHOLE_SENTENCE = 1_000
-"""More characters than any first sentence has."""
+"""A length limit for click's short help that is so high that no first sentence is cut."""
 _SYNONYMS = {"describe": "show", "ls": "list", "create": "generate"}
-"""Verbs that every noun also understands, unless it has one of this name."""
+"""Other names for verbs, which every noun accepts unless it has a verb of that name."""
 _UNUSED_WAY = "hsmctl.unused_way"
-"""The key in the context of click for the parameter that a command line does not use."""
+"""The key in click's `ctx.meta` for the form, argument or option, that this command line does not use."""
 _PARSED = "hsmctl.parsed"
-"""The key in the context of click for the parameters with which the command line was parsed."""
-_EVERYTHING = "hsmctl.help_all"
-"""The key in the context of click that says that --help-all was typed."""
+"""The key in click's `ctx.meta` for the parameters with which the command line was parsed."""
+_HELP_ALL_TYPED = "hsmctl.help_all"
+"""The key in click's `ctx.meta` that is set if --help-all was typed."""
 LONG = "48h"
 """The time limit of commands that wait for AWS's changes."""
 
@@ -74,10 +78,13 @@ class Verb(click.Command):
     aliases: Sequence[str] = ()
     rare = False
     other_way: click.Parameter | None = None
-    """A second way to give the cluster or the output file, besides the one among the parameters."""
+    """The generated option for the cluster or output file argument, or the reverse; None if there is none."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """Return the parameters: all for help and completion; while parsing only the way that the command line uses."""
+        """Return the parameters, including `other_way`.
+
+        While a command line is parsed, the one of the two forms that it does not use is left out.
+        """
         parameters = super().get_params(ctx)
         if self.other_way is None:
             return parameters
@@ -86,7 +93,7 @@ class Verb(click.Command):
         return [parameter for parameter in (*before_help, self.other_way, help_option) if parameter is not unused]
 
     def choose_way(self, ctx: click.Context, args: Sequence[str]) -> None:
-        """Take the cluster as the option if that is typed, else as the argument."""
+        """Decide between the two forms of a parameter: the option if it is typed, otherwise the argument."""
         if self.other_way is not None:
             ways = [parameter for parameter in self.get_params(ctx) if parameter.name == self.other_way.name]
             option = next(way for way in ways if isinstance(way, click.Option))
@@ -95,7 +102,7 @@ class Verb(click.Command):
             ctx.meta[_UNUSED_WAY] = argument if is_option_typed else option
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the command line, and keep it for a suggestion to repeat it."""
+        """Parse the command line, and store it in the session so that a hint can suggest it again."""
         for parameter in self.params:
             if isinstance(parameter, ProgramLine):
                 args = parameter.take_off(ctx, args)
@@ -109,15 +116,18 @@ class Verb(click.Command):
             ctx.meta.pop(_UNUSED_WAY, None)
 
     def as_typed(self, ctx: click.Context, args: Sequence[str]) -> Command:
-        """Return the command line as data, with its values unconverted."""
+        """Return the command line as a `Command` with unconverted values.
+
+        Secrets and the shared options, except --timeout, are left out.
+        """
         values, _, parameters = self.make_parser(ctx).parse_args(list(args))
         arguments: list[str] = []
         options: dict[str, OptionValue] = {}
         cluster = None
         for parameter in parameters:
             value = values.get(str(parameter.name))
-            listed = value if isinstance(value, list | tuple) else (value,)
-            words = tuple(word for word in listed if isinstance(word, str))
+            value_list = value if isinstance(value, list | tuple) else (value,)
+            words = tuple(word for word in value_list if isinstance(word, str))
             if parameter.name == "cluster":
                 cluster = next(iter(words), None)
             elif not isinstance(parameter, click.Option):
@@ -145,7 +155,7 @@ class Verb(click.Command):
         ]
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the help text, which shows both ways."""
+        """Write the help text, with both the argument and the option for the cluster or output file."""
         ctx.meta.pop(_UNUSED_WAY, None)
         super().format_help(ctx, formatter)
 
@@ -168,10 +178,10 @@ class Verb(click.Command):
 
 
 class Noun(click.Group):
-    """A noun with its verbs, which can be nouns themselves, listed in the given order.
+    """A group of verbs, or of further nouns, which help lists in the given order.
 
-    `later` maps names of verbs to modules that are imported only when such a verb is used; the module has a tuple
-    `verbs`.
+    `says` is its help text. `later` maps names of verbs to modules that are imported only when the verb is used; such a
+    module has a tuple `verbs`.
     """
 
     aliases: Sequence[str] = ()
@@ -250,14 +260,20 @@ def verb(
     aliases: Sequence[str] = (),
     rare: bool = False,
 ) -> Callable[[VerbFunction[P]], Verb]:
-    """Make a function a command of this name.
+    """Return a decorator that makes a function a command. The function's docstring is its help text.
 
-    `checks` says that it gives a verdict, which `-o nagios` needs; `formats` are those it has beside the usual ones.
-    `limit` is its overall limit without --timeout, unless it has `timeout_option` or `@changes`; empty for none.
-    A command that `repeats` asks AWS again and again, and its own time limit counts for each round.
-    For a command that `chooses_context`, no connection is made in advance; it asks for MFA codes itself.
-    `aliases` are other names of the command. Only --help-all of its noun describes a command that is `rare`.
     An option of the command replaces a shared option of the same name.
+
+    Args:
+        examples: Command lines for the end of the help text.
+        checks: Whether the command gives a verdict, which `-o nagios` and the other monitoring formats need.
+        formats: The output formats that it has beside the usual ones.
+        limit: Its overall time limit without --timeout, unless it has `timeout_option` or `@changes`; empty for none.
+        repeats: Whether it asks AWS again and again. The time limit then counts for each round.
+        chooses_context: Whether it chooses the context and asks for MFA codes itself, so that no connection is opened
+            in advance.
+        aliases: Other names of the command.
+        rare: Whether only --help-all of its noun describes it.
     """
 
     def declare(function: VerbFunction[P]) -> Verb:
@@ -266,7 +282,7 @@ def verb(
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
             session.reads_once = session.hand_over is None and not repeats
-            watches_time = "deadline" in named
+            has_timeout_option = "deadline" in named
             typed_limit = cast("float | None", named.pop("deadline", session.typed.get("timeout")))
             time_limit = _time_limit(session, typed_limit, usual_limit, repeats=repeats)
             context = click.get_current_context()
@@ -279,18 +295,18 @@ def verb(
             progress: AbstractContextManager[None] = nullcontext()
             if not is_quiet:
                 progress = session.out.progress(context.command_path.partition(" ")[2])
-            with limited_by(time_limit), _followed(repeats=repeats):
-                if (repeats or watches_time) and not chooses_context:
+            with limited_by(time_limit), _track_waits(repeats=repeats):
+                if (repeats or has_timeout_option) and not chooses_context:
                     _ask_for_mfa(session, command.params, named)
-                with _whole_limit(usual_limit), checked_files(context, session), progress:
-                    _name_clusters(session, context.meta[_PARSED], named)
+                with _enforce_overall_limit(usual_limit), checked_files(context, session), progress:
+                    _resolve_cluster_names(session, context.meta[_PARSED], named)
                     return function(session, *values, **named)
 
         command = click.command(name, cls=Verb, help=cleandoc(function.__doc__ or ""))(call)
         command.other_way = other_way(command.params)
         accept_cluster_id((*command.params, command.other_way))
         if formats:
-            command.params.append(_output((*USUAL, *formats), checks=checks))
+            command.params.append(_output_option((*USUAL, *formats), checks=checks))
         own_names = {option_name for parameter in command.params for option_name in parameter.opts}
         shared = SHARED if checks else _SHARED_WITHOUT_VERDICT
         command.params.extend(option for option in shared if own_names.isdisjoint(option.opts))
@@ -320,34 +336,38 @@ def _time_limit(session: Session, typed_limit: float | None, usual_limit: str, *
     return limit
 
 
-def _followed(*, repeats: bool) -> AbstractContextManager[object]:
-    """Record what a command waits for, unless it repeats: an earlier round says nothing about this one."""
+def _track_waits(*, repeats: bool) -> AbstractContextManager[object]:
+    """Return a context manager that records what the command waits for, for the error of a time-out.
+
+    A command that repeats records nothing, because an earlier round says nothing about the current one.
+    """
     if repeats:
         return nullcontext()
     return followed()
 
 
-def _whole_limit(usual_limit: str) -> AbstractContextManager[None]:
+def _enforce_overall_limit(usual_limit: str) -> AbstractContextManager[None]:
+    """Return a context manager that stops the command at its time limit, if it has a default limit."""
     if not usual_limit:
         return nullcontext()
     return stopped_after(current_limit().left)
 
 
-def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:
-    """Ask for an MFA code first, because a command about clusters reads AWS on threads and against a deadline."""
-    is_about_clusters = "regions" in named or any(parameter.type is CLUSTER_NAME for parameter in parameters)
-    if is_about_clusters and not named.get("from_snapshot") and os.isatty(0):
-        session.ask_for_mfa(split_names(named.get("contexts")))
+def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], kwargs: dict[str, Any]) -> None:
+    """Ask for MFA codes in advance, because a command about clusters reads AWS on threads with a deadline."""
+    is_about_clusters = "regions" in kwargs or any(parameter.type is CLUSTER_NAME for parameter in parameters)
+    if is_about_clusters and not kwargs.get("from_snapshot") and os.isatty(0):
+        session.ask_for_mfa(split_names(kwargs.get("contexts")))
         MFA_CODES.raise_if_interrupted()
 
 
-def _name_clusters(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:
-    """Replace the name of a cluster by its id; a snapshot contains only ids."""
+def _resolve_cluster_names(session: Session, parameters: Sequence[click.Parameter], kwargs: dict[str, Any]) -> None:
+    """Replace cluster names in a command's arguments with ids, unless it reads a snapshot instead of AWS."""
     for name in (parameter.name for parameter in parameters if parameter.type is CLUSTER_NAME):
-        if name and named[name] is not None and not named.get("from_snapshot"):
-            named[name] = session.cluster_id(named[name])
+        if name and kwargs[name] is not None and not kwargs.get("from_snapshot"):
+            kwargs[name] = session.cluster_id(kwargs[name])
             if name == "cluster":
-                session.out.cluster = named[name]
+                session.out.cluster = kwargs[name]
 
 
 def typed(name: str) -> bool:
@@ -365,7 +385,7 @@ def write_examples(formatter: click.HelpFormatter, examples: Sequence[str]) -> N
 
 def shows_everything(ctx: click.Context) -> bool:
     """Return whether the help text describes rare verbs and options too."""
-    return _EVERYTHING in ctx.meta
+    return _HELP_ALL_TYPED in ctx.meta
 
 
 def write_folded(formatter: click.HelpFormatter, title: str, names: Sequence[str]) -> None:
@@ -385,9 +405,9 @@ def _described_options(ctx: click.Context, options: Sequence[click.Option]) -> l
     return [option for option in options if shows_everything(ctx) or not is_rare(option)]
 
 
-def _help_all(ctx: click.Context, _: click.Parameter, typed: object) -> None:
-    if typed and not ctx.resilient_parsing:
-        ctx.meta[_EVERYTHING] = True
+def _help_all(ctx: click.Context, _: click.Parameter, is_typed: object) -> None:
+    if is_typed and not ctx.resilient_parsing:
+        ctx.meta[_HELP_ALL_TYPED] = True
         click.echo(ctx.get_help())
         ctx.exit()
 
@@ -401,16 +421,17 @@ def _write_options(
             formatter.write_dl(records)
 
 
-def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
+def _store_in_session(ctx: click.Context, param: click.Parameter, value: object) -> None:
     """Store a typed option in the session; its default never replaces a value typed before the noun."""
     name = str(param.name)
     if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE and value is not None:
         ctx.ensure_object(Session).typed[name] = value
 
 
-def _shared_option(*names: str, says: str, rare: bool = True, **more: Any) -> Shared:  # noqa: ANN401 - click's own options
+def _shared_option(*names: str, says: str, rare: bool = True, **option_settings: Any) -> Shared:  # noqa: ANN401 - click's own options
+    """Return an option whose value is stored in the session; `says` is its help text."""
     option_class = _RareShared if rare else Shared
-    return option_class(names, help=says, expose_value=False, callback=_keep, **more)
+    return option_class(names, help=says, expose_value=False, callback=_store_in_session, **option_settings)
 
 
 def _shorthand(name: str, stands_for: str, value: object, *, says: str) -> Shared:
@@ -428,12 +449,18 @@ def passphrase_file_option(function: Callable[..., int]) -> Callable[..., int]:
     says = "File with the passphrase of the private key; only its owner may read it."
     kind = click.Path(exists=True, dir_okay=False)
     return click.option(
-        "--passphrase-file", cls=Rare, type=kind, expose_value=False, callback=_keep, metavar="FILE", help=says
+        "--passphrase-file",
+        cls=Rare,
+        type=kind,
+        expose_value=False,
+        callback=_store_in_session,
+        metavar="FILE",
+        help=says,
     )(function)
 
 
-def _output(formats: Sequence[Format], *, checks: bool) -> Shared:
-    """Return the option for the format; help lists the command's own, and `Output.check` refuses the others."""
+def _output_option(formats: Sequence[Format], *, checks: bool) -> Shared:
+    """Return the option -o. Its help lists only the command's own formats; `Output.check` refuses the others."""
     listed_formats = ", ".join(output_format for output_format in formats if checks or output_format not in VERDICTS)
     kind = click.Choice(list(map(str, formats)))
     return _shared_option(
@@ -449,7 +476,7 @@ HELP_ALL = Shared(
     callback=_help_all,
     help="Show this help with all commands and options, such as --profile and --region.",
 )
-_OUTPUT = _output(USUAL, checks=True)
+_OUTPUT = _output_option(USUAL, checks=True)
 SHARED = (
     _OUTPUT,
     _shared_option("--query", metavar="JMESPATH", says="Print only the matching part of the data, as JSON."),
@@ -473,5 +500,5 @@ SHARED = (
 )
 """The options of every command."""
 
-_SHARED_WITHOUT_VERDICT = (_output(USUAL, checks=False), *SHARED[1:])
-"""The same for commands that are not checks."""
+_SHARED_WITHOUT_VERDICT = (_output_option(USUAL, checks=False), *SHARED[1:])
+"""The shared options for commands that are not checks; their help omits the monitoring formats."""

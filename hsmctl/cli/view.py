@@ -1,7 +1,8 @@
-"""The parts of an answer: a document with a schema, and its form as text, as names and as a check.
+"""Describes how a command's answer is written in each output format.
 
-A `View` describes one kind of document; `output` writes it. Documents are frozen dataclasses of plain values, defined
-beside the commands of their noun, which convert domain values into them.
+An answer is a document: a frozen dataclass of plain values, defined beside its command. Its `View` names its JSON
+schema, and has the functions that give its lines of text, its names for `-o name`, and its `MonitoringResult` for
+Nagios, Prometheus and JUnit. A command passes both to `session.show`, and `output.py` does the writing.
 """
 
 from __future__ import annotations
@@ -21,13 +22,15 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Page:
-    """The time, width and detail for which text is written."""
+    """The conditions under which text is written: the current time, the level of detail and the width."""
 
     now: datetime
     wide: bool = False
+    """Whether `-o wide` asks for more detail."""
     width: int | None = None
     """Columns of the terminal, None without a terminal."""
     clusters: ClusterNames = field(default_factory=ClusterNames)
+    """The names of the clusters that the command has read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +40,7 @@ class Case:
     labels: Mapping[str, str]
     """What was checked, such as client, HSM and port; no two cases have the same labels."""
     level: Level
+    """The result as a Nagios state."""
     says: str = ""
     """The problem, in one or more lines."""
     seconds: Mapping[str, float] = field(default_factory=dict)
@@ -49,8 +53,9 @@ class Check:
 
     level: Level
     says: str
+    """The verdict as a sentence."""
     figures: Mapping[str, int]
-    """The performance data."""
+    """Counts by name: Nagios's performance data, and gauges for Prometheus."""
     cases: Sequence[Case] = ()
 
     def as_passed(self) -> Check:
@@ -63,18 +68,21 @@ class View(Generic[T]):
     """Describes how one kind of document is written."""
 
     schema: str
-    """noun.verb@version; a new field keeps the version, anything else raises it."""
+    """The schema's name, `noun.verb@version`. A new field keeps the version; any other change raises it."""
     document: Any
     """The type of the document; its JSON Schema is derived from it."""
     lines: Callable[[T, Page], Iterable[str]]
+    """Returns the text of the document, for the default format and `-o wide`."""
     names: Callable[[T], Iterable[str]]
+    """Returns the names that `-o name` writes, one per line."""
     items: Callable[[T], Sequence[object]] = lambda document: [document]
     """The elements that `-o jsonl` writes, one per line."""
     nothing: str = ""
     """The message for a table without rows."""
     check: Callable[[T], Check] | None = None
+    """Returns the result for the monitoring formats; None if the command is not a check."""
     exports: Mapping[str, Callable[[T], str]] = field(default_factory=dict)
-    """Additional formats of this document."""
+    """For each additional format, such as csv, the function that writes the document in it."""
 
     @property
     def name(self) -> str:
@@ -87,7 +95,7 @@ class Origin:
     """The environment, account and region of an answer."""
 
     environment: str
-    """aws or lab."""
+    """Either "aws", or "lab" for hsmctl's emulation."""
     account: str | None
     region: str | None
 

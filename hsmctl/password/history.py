@@ -1,4 +1,9 @@
-"""Where passwords are after a change: the current ones, and the old ones that a backup still has."""
+"""Finds out from the journal of changes where a user's current and earlier passwords are stored.
+
+A cluster that is restored from a backup has the passwords of that time, so the operator must be told where the old ones
+were kept. And when a stored password is refused, its last change may explain why. A place is a text that names a store,
+such as `file:PATH`; the option --sink takes one. A source is the same information as a setting of the context.
+"""
 
 from __future__ import annotations
 
@@ -20,21 +25,25 @@ from hsmctl.password.rules.stored_password import LastChange
 
 @dataclass(frozen=True, kw_only=True)
 class OldPassword(Inputs):
-    """The inputs of a step that changes a password, which say where the old one stays."""
+    """Those inputs of a password-changing step that say where the old password remains."""
 
     cluster_id: str
     name: str
+    """The name of the HSM user."""
     old_source: str = ""
     """Where the context read the old password, as `source_text` writes it; empty if it is not kept."""
     kept_in: str = ""
-    """Where its copy is; empty if the source was not overwritten."""
+    """Where the old password was copied to; empty if its source was not overwritten."""
 
 
 class ReplacedPasswords(Service):
-    """Finds passwords by the changes in the journal."""
+    """Reads the password changes that the journal has recorded."""
 
     def of_backup(self, backup: Backup) -> Iterator[str]:
-        """Say for each user where the password is that a cluster restored from the backup has."""
+        """Yield sentences that say where the passwords of a backup's users are stored.
+
+        There is one for the admin, and one for each user whose password was changed after the backup.
+        """
         cluster_id = backup.source_cluster or backup.cluster_id
         changes = self._changes_since(backup)
         sources: dict[str, str] = {}
@@ -74,7 +83,7 @@ class ReplacedPasswords(Service):
         return None
 
     def _changes_since(self, backup: Backup) -> list[OldPassword]:
-        """Return the changes of stored passwords, on any cluster, oldest first."""
+        """Return the changes of stored passwords since the backup, on any cluster, oldest first."""
         changes = []
         for operation in self.connection.operations.all():
             if backup.created is None or operation.updated_at is None or operation.updated_at < backup.created:
@@ -92,7 +101,7 @@ class ReplacedPasswords(Service):
 
 
 def source_text(source: Source | None) -> str:
-    """Return a store in the form of --sink; empty for a source that stores nothing, such as a prompt or a command."""
+    """Return a source as a place, such as `file:PATH`; empty for one that stores nothing, such as a prompt."""
     if source is None or not source.is_writable:
         return ""
     return f"{source.kind}:{'/'.join(source.where)}"

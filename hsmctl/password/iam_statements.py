@@ -1,4 +1,9 @@
-"""The statements of an IAM policy for the passwords that a context keeps in AWS."""
+"""Builds the IAM policy statements for the passwords that a context keeps in Secrets Manager or SSM.
+
+`hsmctl iam policy` adds them to the policy for a role, such as viewer or provisioner. Each role gets access to only the
+secrets and parameters that it needs. A rotation keeps the pending password and copies of replaced ones in further
+parameters, whose names have a suffix, so those get statements too.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import every_variant, filled
 from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER
 
-_SETTERS = (PolicyRole.PROVISIONER, PolicyRole.KMS, PolicyRole.BREAK_GLASS)
+_ROLES_READING_ALL = (PolicyRole.PROVISIONER, PolicyRole.KMS, PolicyRole.BREAK_GLASS)
 _SECRET_READ = ("secretsmanager:GetSecretValue",)
 _PARAMETER_READ = ("ssm:GetParameter",)
 _SECRET_WRITE = (
@@ -29,23 +34,27 @@ def password_statements(
     crypto_users: Collection[str] = (),
     readable: Sequence[Source] = (),
 ) -> Iterator[Statement]:
-    """Yield what a role needs for the passwords in AWS; the `sinks` can be read and saved, the `readable` only read.
+    """Yield the statements that a role needs for the passwords of all of the context's clusters.
 
-    Every role that uses keys reads the passwords of the context's crypto users and of these further `crypto_users`. A
-    provisioner reads and saves all passwords, break-glass reads all, and the role kms reads all and saves that of
-    kmsuser. That holds for every cluster.
+    Every role except backup reads the passwords of the context's crypto users. A provisioner reads and saves all
+    passwords, break-glass reads all, and the role kms reads all and saves that of kmsuser.
+
+    Args:
+        sinks: Further places that the role may read and save to.
+        crypto_users: Further crypto users whose passwords the role may read.
+        readable: Further places that the role may only read.
     """
-    clusters = [filled(variant, "*") for variant in every_variant(context)]
-    saved_sources = [source for settings in clusters for source in _sources_to_save(role, settings)]
+    cluster_settings = [filled(variant, "*") for variant in every_variant(context)]
+    saved_sources = [source for settings in cluster_settings for source in _sources_to_save(role, settings)]
     read_sources = [
-        *(source for settings in clusters for source in _sources_to_read(role, settings, crypto_users)),
+        *(source for settings in cluster_settings for source in _sources_to_read(role, settings, crypto_users)),
         *sinks,
         *readable,
     ]
 
     def arns(kind: SourceKind, sources: Sequence[Source | None], suffix: str = "") -> tuple[str, ...]:
-        of_kind = [source for source in sources if source and source.kind is kind]
-        return tuple(sorted({arn + suffix for source in of_kind for arn in _resources(source, scope)}))
+        matching_sources = [source for source in sources if source and source.kind is kind]
+        return tuple(sorted({arn + suffix for source in matching_sources for arn in _resource_arns(source, scope)}))
 
     secret = SourceKind.SECRETS_MANAGER
     parameter = SourceKind.PARAMETER
@@ -68,13 +77,17 @@ def password_statements(
 
 
 def users_of_unknown_role(role: PolicyRole, context: Context) -> set[str]:
-    """Return the users under `passwords` whose secrets the role needs as crypto users, but must not get as admins."""
-    if role is PolicyRole.BACKUP or role in _SETTERS:
+    """Return the users with a password in AWS of whom the settings do not say whether they are admins.
+
+    The role needs such a password if the user is a crypto user, but must not get it if the user is an admin. The result
+    is empty for roles that read all passwords or none.
+    """
+    if role is PolicyRole.BACKUP or role in _ROLES_READING_ALL:
         return set()
     users = set()
     for settings in every_variant(context):
-        known = {ADMIN_NAME, KMS_USER, *map(str.lower, settings.crypto_users)}
-        users |= {user for user, source in settings.passwords.items() if source.in_aws} - known
+        classified_users = {ADMIN_NAME, KMS_USER, *map(str.lower, settings.crypto_users)}
+        users |= {user for user, source in settings.passwords.items() if source.in_aws} - classified_users
     return users
 
 
@@ -83,7 +96,7 @@ def _sources_to_read(role: PolicyRole, context: Context, crypto_users: Collectio
         yield context.password
         yield from (context.passwords.get(user.lower()) for user in (*context.crypto_users, *crypto_users))
         yield from (token.password for token in context.tokens)
-    if role in _SETTERS:
+    if role in _ROLES_READING_ALL:
         yield from context.passwords.values()
 
 
@@ -95,11 +108,11 @@ def _sources_to_save(role: PolicyRole, context: Context) -> list[Source | None]:
     return []
 
 
-def _resources(source: Source, scope: PolicyScope) -> tuple[str, ...]:
-    """Return the ARNs that IAM compares with.
+def _resource_arns(source: Source, scope: PolicyScope) -> tuple[str, ...]:
+    """Return the ARNs that a policy must name for a secret or a parameter.
 
-    Secrets Manager ends the ARN of a secret with six random characters, and accepts one without them. A name can end
-    like that too, so an ARN is allowed in both readings.
+    Secrets Manager ends a secret's ARN with six random characters, but also accepts an ARN without them. A name can end
+    like that too, so a configured ARN is allowed both as it is and with the suffix.
     """
     name = source.aws_name
     prefix = f"arn:{scope.partition}:{source.kind}:{scope.region}:{scope.account}"

@@ -1,4 +1,12 @@
-"""Where the passwords of a cluster's users are kept, and new passwords, which are saved before they are set."""
+"""Reads, generates and saves the passwords of HSM users, for the steps that set a password.
+
+A new password is saved and read back before it is set on the HSMs, so that it cannot be lost. A place is a text that
+names a store, such as `file:/media/a/admin`; plans record places and never passwords. An empty place means that the
+password is typed. A source is where the context's settings say a password is read from, and a sink is a place given
+with --sink.
+
+Functions that return `Wait` are generators: they yield progress messages, and are called with `yield from`.
+"""
 
 from __future__ import annotations
 
@@ -28,36 +36,40 @@ from hsmctl.password.io.storage import PasswordStorage, password_storage
 from hsmctl.password.same_place import Location, is_same_place
 
 PASSWORD_LENGTH = 24
-"""CloudHSM allows 8 to 32 characters; a colon is not possible, because PKCS#11 logins use it as separator."""
+"""The length of generated passwords. CloudHSM allows 8 to 32 characters. A password cannot have a colon, because that
+separates it from the user name in a PKCS#11 PIN."""
 
 FROM_CONTEXT = "context"
-"""The place of a password that the context reads from where nothing can be saved, such as a command."""
+"""The place of a password whose source in the context cannot be written to, such as a command."""
 
 SINK_HELP = "file:PATH, keyring:SERVICE/USER, secretsmanager:NAME or ssm:NAME"
 
 _VISIBLE_WITHIN = timedelta(minutes=2)
-"""Secrets Manager and Parameter Store can take a moment to show what was stored."""
+"""How long to wait for Secrets Manager or Parameter Store to return a value that was just stored."""
 
 
 class Passwords(Service):
-    """Reads and saves passwords. A place is a text such as `file:/media/a/admin`, which plans store."""
+    """Reads and saves passwords by their places."""
 
     def place(self, user: str, sink: str, cluster: Cluster | str) -> str:
-        """Return the place that was typed, else the cluster's for this user; empty if a prompt asks for it."""
+        """Return the place of a user's password: the sink if one is given, else that of the cluster's settings.
+
+        The result is empty if the password must be typed.
+        """
         if PLACEHOLDER in sink:
-            named = self.account.anywhere(cluster) if isinstance(cluster, str) else cluster
-            sink = sink.replace(PLACEHOLDER, placeholder_value(named.cluster_id, named.name))
+            resolved_cluster = self.account.anywhere(cluster) if isinstance(cluster, str) else cluster
+            sink = sink.replace(PLACEHOLDER, placeholder_value(resolved_cluster.cluster_id, resolved_cluster.name))
         if sink:
             return self.storage(sink, user).word
         return self.place_of(self.connection.context_of(cluster).password_source(user), user)
 
     @property
     def home(self) -> Location:
-        """Return where the context looks up the name of a secret or a parameter."""
+        """Return the region and account in which the context looks up the name of a secret or a parameter."""
         return Location(self.context.region, self.context.account_id)
 
     def place_of(self, source: Source | None, user: str) -> str:
-        """Return the place of a source of the context."""
+        """Return the place for a source: empty for a prompt, and `FROM_CONTEXT` if it cannot be written to."""
         if source is None or source.kind is SourceKind.PROMPT:
             return ""
         if source.kind in (SourceKind.FD, SourceKind.COMMAND):
@@ -81,7 +93,7 @@ class Passwords(Service):
         return password_storage(place)
 
     def says(self, place: str, user: str) -> str:
-        """Return the place, for plans and messages."""
+        """Return a description of a place for plans and messages."""
         if place == FROM_CONTEXT:
             return "the source set in the context"
         return self.storage(place, user).says
@@ -122,12 +134,14 @@ class Passwords(Service):
         return password
 
     def provided(self, place: str, user: str, cluster: Cluster | str | None, *, pending: bool = False) -> Wait[Secret]:
-        """Return the password to set: the one in the place, else a new one that is saved there; typed without a place.
+        """Return the password to set: the one in the place, or else a new one, which is saved there first.
 
-        With `pending` it is the user's next password, which is kept beside the place.
+        If the place is empty, the password is typed.
 
-        Raises:
-            UsageError: CloudHSM does not accept it, or the two typed ones differ.
+        Raises UsageError if CloudHSM does not accept the password, or the two typed ones differ.
+
+        Args:
+            pending: Whether to use the store beside the place that holds the user's next password during a rotation.
         """
         if not place:
             return self.typed(user, cluster)
@@ -142,10 +156,9 @@ class Passwords(Service):
         return password
 
     def typed(self, user: str, cluster: Cluster | str | None) -> Secret:
-        """Return a new password that is typed twice.
+        """Prompt twice for a new password, and return it.
 
-        Raises:
-            UsageError: CloudHSM does not accept it, or the two entries differ.
+        Raises UsageError if CloudHSM does not accept it, or the two entries differ.
         """
         password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
         check_password(password.reveal())
@@ -157,7 +170,7 @@ class Passwords(Service):
         return password
 
     def new_secrets(self, place: str, user: str, cluster: Cluster | str | None) -> Iterator[StepSecret]:
-        """Yield what `provided` prompts for."""
+        """Yield the secret that `obtain_password` would prompt for, so that it can be asked for in advance."""
         if not place:
             yield StepSecret(read=partial(self.typed, user, cluster), is_new=True)
 
@@ -202,7 +215,10 @@ class Passwords(Service):
         return [operation for operation in self.connection.operations.all() if _has_set(operation, place, self.home)]
 
     def _make_cluster_folder(self, place: str) -> None:
-        """Create a cluster's own folder, but not the one around it, which may be a medium that is not mounted."""
+        """Create the folder of one cluster's password files, if it is missing.
+
+        The folder that holds those of all clusters is not created, because it may be on a medium that is not mounted.
+        """
         for file in place_uses(place).files:
             folder = Path(file).parent
             for root in cluster_folder_roots(self.context):
@@ -212,16 +228,19 @@ class Passwords(Service):
 
 
 def _has_set(operation: Operation, place: str, home: Location) -> bool:
+    """Return whether a completed step of the operation, other than a wait, has this place as its sink."""
     changes = (record for record in operation.steps if record.step.effect is not Effect.WAIT)
     sinks = (record.step.inputs.get("sink") for record in changes if record.state is StepState.DONE)
     return any(is_same_place(sink, home, place, home) for sink in sinks if sink is not None)
 
 
 def check_settable(password: Secret, where: str) -> None:
-    """Refuse a stored password that must not become a user's.
+    """Refuse a stored password that must not be set for a user.
 
-    Raises:
-        UsageError: it is a placeholder, or CloudHSM does not accept it.
+    Raises UsageError if it is a placeholder, or CloudHSM does not accept it.
+
+    Args:
+        where: The description of its place, for the error.
     """
     fix = "store a strong password there, or name an empty place so that hsmctl generates one"
     if is_placeholder(password.reveal()):
@@ -242,6 +261,6 @@ def place_uses(*places: str) -> Uses:
     """Return the files and keyring entries among these places."""
     parts = [place.partition(":") for place in places]
     return Uses(
-        files=tuple(where for kind, _, where in parts if kind == "file"),
-        keyring=tuple(where for kind, _, where in parts if kind == "keyring"),
+        files=tuple(location for kind, _, location in parts if kind == "file"),
+        keyring=tuple(location for kind, _, location in parts if kind == "keyring"),
     )

@@ -1,6 +1,11 @@
-"""Where each cluster's passwords are, who else reads those places, and the setting that gives a cluster its own.
+"""Finds out which clusters read a stored password, so that replacing it for one does not lock out another.
 
-Every step that replaces a password, and every hint that names a place for one, is decided here.
+A place is a text that names a store, such as `secretsmanager:hsm/admin`; a source is the same as a setting. Several
+clusters can read one place, because they inherit it from their context (a named group of settings), or because another
+context names it too. A cluster gets its own place through its section in the context.
+
+Every step that replaces a password takes its preconditions and warnings from `PasswordPlaces`. So does every hint with
+a `config set` command for a password.
 """
 
 from __future__ import annotations
@@ -37,25 +42,28 @@ _WITHOUT_USERS = (
     ClusterState.INITIALIZE_IN_PROGRESS,
     ClusterState.INITIALIZED,
 )
+"""The states in which a cluster that was not restored from a backup has no users yet."""
 _ANY_LOGIN = {"user": USER, "password": PASSWORD_SOURCE}
+"""Placeholder settings for a hint that asks for any crypto user and its password."""
 _DELETED = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharedPlace:
-    """Names a password's place that serves a user of two clusters which are not copies of each other."""
+    """A user whose password two clusters read from one place, although they are not copies of each other."""
 
     user: str
     clusters: tuple[str, str]
+    """The display names of the two clusters, the older first."""
     fix: Command
-    """Gives the newer cluster a place of its own."""
+    """The command that gives the newer cluster its own place."""
 
 
 class PasswordPlaces(Service):
     """Knows the place of each password, and the other clusters that rely on it."""
 
     def source(self, cluster: Cluster | str, user: str) -> Source | None:
-        """Return where the context reads a user's password, for changes or else for keys."""
+        """Return the source of a user's password: the one for changes, or else the one for key commands."""
         context = self.connection.context_of(cluster)
         return context.password_source(user) or sources_by_user(context.user, context).get(user)
 
@@ -65,32 +73,36 @@ class PasswordPlaces(Service):
         Raises:
             HsmctlError: the journal or the clusters cannot be read.
         """
-        readers = [_title(other) for other in self.readers(cluster, user, source)]
+        readers = [_display_name(other) for other in self.readers(cluster, user, source)]
         return StoredPassword(
             user=user,
             place=real_place(source_text(source)),
             name_place=self.own_place_command(cluster, user),
-            shared_with=(*readers, *self._contexts_elsewhere(user, _identity(source))),
+            shared_with=(*readers, *self._contexts_elsewhere(user, _comparison_key(source))),
             is_restored=bool(cluster.source_backup_id),
             change=self.use(ReplacedPasswords).last_change(cluster.cluster_id, user),
         )
 
     def readers(self, cluster: Cluster, user: str, source: Source | None) -> list[Cluster]:
         """Return the other clusters of the region whose settings name the same store or command for this user."""
-        return self._readers_of(cluster, user, _identity(source))
+        return self._readers_of(cluster, user, _comparison_key(source))
 
     def other_owners(self, cluster: Cluster, user: str, source: Source | None) -> list[str]:
-        """Return the clusters whose password the source may hold: readers with that user, or those it was set on."""
+        """Return the other clusters and contexts whose password the source may hold.
+
+        These are the other readers that may have the user. If there are none, they are the clusters on which the
+        journal says it was set, unless this cluster is among them.
+        """
         readers = self.readers(cluster, user, source)
-        owners = [_title(other) for other in readers if self._may_have_user(other, user)]
-        owners += self._contexts_elsewhere(user, _identity(source))
-        set_on = self._clusters_set_from(self.use(Passwords).place_of(source, user))
-        if owners or cluster.cluster_id in set_on:
+        owners = [_display_name(other) for other in readers if self._may_have_user(other, user)]
+        owners += self._contexts_elsewhere(user, _comparison_key(source))
+        journal_cluster_ids = self._clusters_set_from(self.use(Passwords).place_of(source, user))
+        if owners or cluster.cluster_id in journal_cluster_ids:
             return owners
-        return sorted(set_on)
+        return sorted(journal_cluster_ids)
 
     def shared_by_unrelated(self, clusters: Sequence[Cluster]) -> list[SharedPlace]:
-        """Find the places that serve two of these clusters, although nothing says that their password is the same."""
+        """Return the places that two of these clusters read, although they are not copies of each other."""
         shared: dict[tuple[str, str], SharedPlace] = {}
         oldest_first = sorted(clusters, key=lambda cluster: str(cluster.created))
         for older, newer in combinations(oldest_first, 2):
@@ -105,13 +117,13 @@ class PasswordPlaces(Service):
                 if not is_common or (newer.cluster_id, user) in shared:
                     continue
                 if self._may_have_user(older, user) and self._may_have_user(newer, user):
-                    titles = (_title(older), _title(newer))
+                    titles = (_display_name(older), _display_name(newer))
                     fix = self.own_place_command(newer, user)
                     shared[newer.cluster_id, user] = SharedPlace(user=user, clusters=titles, fix=fix)
         return list(shared.values())
 
     def own_place_command(self, cluster: Cluster, user: str, place: str = PASSWORD_SOURCE) -> Command:
-        """Return the command that names a place for this cluster alone, also if it is the only one so far."""
+        """Return the command that sets a place for this cluster alone, even if it is the only cluster."""
         context = self.connection.context_of(cluster)
         if not context.user and user not in context.passwords:
             for token in context.tokens:
@@ -121,9 +133,10 @@ class PasswordPlaces(Service):
         return section.command(self.settings(cluster, section, user, place))
 
     def missing_place_command(self, cluster_id: str, *users: str) -> Command:
-        """Return the command that says where passwords are which a cluster lacks, without effect on other clusters.
+        """Return the command that sets the missing places of a cluster's users, and affects no other cluster.
 
-        A cluster that has yet to be created is given by its name.
+        Args:
+            cluster_id: The cluster's id, or its name if it has yet to be created.
         """
         section = self.section(cluster_id)
         values: dict[str, str] = {}
@@ -138,7 +151,7 @@ class PasswordPlaces(Service):
         return "add a crypto user to the context: " + config_set_in(self.section(cluster_id), _ANY_LOGIN)
 
     def mfa_hint(self, cluster_id: str, user: str) -> str:
-        """Return what lets the checks of a cluster pass beside a crypto user with MFA, whose keys they cannot list."""
+        """Return how to make a cluster's checks pass although they cannot log in as a crypto user with MFA."""
         section = self.section(cluster_id)
         if user == self.connection.context_of(cluster_id).user.lower():
             return "name a crypto user without MFA: " + config_set_in(section, _ANY_LOGIN)
@@ -147,22 +160,29 @@ class PasswordPlaces(Service):
         )
 
     def count_only_settings(self, cluster_id: str, section: ClusterSection | None, user: str) -> dict[str, str]:
-        """Return the values for a section or the context after which no check needs the keys of a further user."""
-        counted = dict.fromkeys((*self.table(section).count_only_users, user))
-        values = {"count_only_users": ",".join(counted)}
-        named = self.connection.context_of(cluster_id).crypto_users
-        if user in map(str.lower, named):
-            values["crypto_users"] = ",".join(other for other in named if other.lower() != user)
+        """Return the settings that make checks count a user's keys instead of listing them.
+
+        Args:
+            section: Where the settings will be written; None for the context itself.
+        """
+        count_only_users = dict.fromkeys((*self.table(section).count_only_users, user))
+        values = {"count_only_users": ",".join(count_only_users)}
+        crypto_users = self.connection.context_of(cluster_id).crypto_users
+        if user in map(str.lower, crypto_users):
+            values["crypto_users"] = ",".join(other for other in crypto_users if other.lower() != user)
         return values
 
     def table(self, section: ClusterSection | None) -> Context | ClusterEntry:
-        """Return what is written in a section, or in the context itself."""
+        """Return the settings that are written in a section, or those of the context if it is None."""
         if section:
             return self.context.cluster.get(section.like or section.name, ClusterEntry())
         return self.context
 
     def section(self, cluster_id: str) -> ClusterSection | None:
-        """Return where a hint puts a cluster's setting; None for the only one. A section by name costs a request."""
+        """Return the section for a cluster's settings; None if it is the context's only cluster.
+
+        Finding a section that is keyed by the cluster's name costs a request to AWS.
+        """
         if not cluster_id:
             return None
         if not self.context.cluster:
@@ -175,15 +195,15 @@ class PasswordPlaces(Service):
         return own_section(self.context, self.account.anywhere(cluster_id), self.account.described)
 
     def settings(self, cluster: Cluster | str, section: ClusterSection | None, user: str, place: str) -> dict[str, str]:
-        """Return the values for a section, or for the context, after which both checks and changes read this place."""
+        """Return the settings for a section or the context that make checks and changes read this place."""
         values = {password_key(self.connection.context_of(cluster).user, user): place}
         if user.lower() in self.table(section).passwords:
             values[f"passwords.{user}"] = place
         return values
 
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:
-        """Check that no other cluster logs in with a password that is about to be replaced."""
-        where = self.use(Passwords).says(place, user)
+        """Return the precondition that no other cluster logs in with a password that is to be replaced."""
+        place_text = self.use(Passwords).says(place, user)
         readers = [other for other in self._readers_of(cluster, user, place) if self._may_have_user(other, user)]
         why = ""
         fix = ""
@@ -195,15 +215,18 @@ class PasswordPlaces(Service):
                 why += f", in the context {context_names[0]}"
                 fix = f"copy the password to a place of its own, and name that in the context {context_names[0]}"
         return Precondition(
-            what=f"no other cluster reads the password of {user} from {where}",
-            problem=f"another cluster reads the password of {user} from {where}",
+            what=f"no other cluster reads the password of {user} from {place_text}",
+            problem=f"another cluster reads the password of {user} from {place_text}",
             holds=not readers,
             why=why,
             fix=fix,
         )
 
     def replacement_warnings(self, user: str, place: str) -> Iterator[str]:
-        """A warning for each context that reads a place for clusters which `sole_use` cannot see."""
+        """Yield a warning for each context of another region or account that reads the place too.
+
+        `sole_use` cannot see the clusters of such a context.
+        """
         for title in self._contexts_elsewhere(user, place):
             yield (
                 f"{title} also reads {self.use(Passwords).says(place, user)}, for another region or account; its"
@@ -211,10 +234,9 @@ class PasswordPlaces(Service):
             )
 
     def check_sink(self, cluster: Cluster, user: str, sink: str) -> None:
-        """Refuse a typed place from which the context reads the password of another user, for any of its clusters.
+        """Refuse a --sink from which the context reads another user's password, for any of its clusters.
 
-        Raises:
-            Conflict: it does, and the place is not this user's too.
+        Raises Conflict in that case, unless the place is already this user's too.
         """
         if not sink:
             return
@@ -234,16 +256,17 @@ class PasswordPlaces(Service):
                     )
 
     def needs_copy(self, cluster: Cluster, user: str, role: Role, place: str) -> bool:
-        """Return whether a stored value may be needed elsewhere, even if it is of no use for this cluster.
+        """Return whether the old password must be kept before it is replaced, because others may need it.
 
-        Backups need an admin's. Any cluster can be a clone, also one in another region or outside the context.
+        Restoring a backup needs an admin's old password. And any other cluster can be a clone with the same passwords,
+        also one in another region or outside the context.
         """
         if role is Role.ADMIN or cluster.source_backup_id or self._other_clusters(cluster):
             return True
         return any(self._is_among(place, _places(context, user), Location()) for context in self._other_contexts())
 
     def reuse_warnings(self, cluster: Cluster, user: str, place: str) -> Iterator[str]:
-        """Yield a warning if the password in a place, which a user of this cluster is to get, is another cluster's."""
+        """Yield a warning if a user is about to get a stored password that another cluster has too."""
         if not place or not self.use(Passwords).has(place, user, cluster):
             return
         owners = {reader.cluster_id for reader in self._readers_of(cluster, user, place)}
@@ -262,26 +285,30 @@ class PasswordPlaces(Service):
         return {operation.found.get("cluster_id", "") for operation in operations} - {""}
 
     def _contexts_elsewhere(self, user: str, place: str) -> list[str]:
-        """The contexts of other regions or accounts that name the same place, whose clusters cannot be listed here."""
+        """Return "the context NAME" for each context of another region or account that names the place."""
         titles = []
         for context in self._other_contexts():
             home = Location(context.region, context.account_id)
-            places = {named for variant in every_variant(context) for named in _places(variant, user)}
+            places = {their_place for variant in every_variant(context) for their_place in _places(variant, user)}
             if home.differs_from(self.use(Passwords).home) and self._is_among(place, places, home):
                 titles.append(f"the context {context.name}")
         return titles
 
     def _is_among(self, place: str, places: set[str], their_home: Location | None = None) -> bool:
-        """Return whether a place is one of these in any spelling; by default names are looked up in this context."""
+        """Return whether a place is one of `places`, in any spelling.
+
+        Args:
+            their_home: The region and account in which the names in `places` are looked up; by default this context's.
+        """
         home = self.use(Passwords).home
         return any(is_same_place(real_place(place), home, other, their_home or home) for other in places)
 
     def _readers_of(self, cluster: Cluster, user: str, place: str) -> list[Cluster]:
-        """The other clusters for which any context reads the user's password there."""
+        """Return the other clusters for which any context reads the user's password from this place."""
         return [other for other in self._other_clusters(cluster) if self._contexts_reading(other, user, place)]
 
     def _contexts_reading(self, cluster: Cluster, user: str, place: str) -> list[str]:
-        """The names of the contexts that read the password of a cluster's user there, this context first."""
+        """Return the names of the contexts that read a cluster user's password there, this one first."""
         names = []
         for context in (self.context, *self._other_contexts()):
             if not self._includes(context, cluster):
@@ -292,7 +319,10 @@ class PasswordPlaces(Service):
         return names
 
     def _includes(self, context: Context, cluster: Cluster) -> bool:
-        """Whether a cluster of this region belongs to a context; one that lists none has all of its account."""
+        """Return whether a cluster of this region belongs to a context.
+
+        A context without the setting `clusters` has all clusters of its account and region.
+        """
         if context.clusters:
             return cluster.cluster_id in context.clusters
         if Location(context.region, context.account_id).differs_from(self.use(Passwords).home):
@@ -306,6 +336,7 @@ class PasswordPlaces(Service):
         return [other for other in clusters if other.cluster_id != cluster.cluster_id and _has_users(other)]
 
     def _other_contexts(self) -> list[Context]:
+        """Return the other contexts of the configuration file; none for the lab, which has its own secrets."""
         if self.context.conveniences.own_secrets:
             return []
         return [context for name, context in read(config_path()).items() if name != self.context.name]
@@ -325,22 +356,26 @@ def sources_by_user(user: str, table: Context | ClusterEntry) -> dict[str, Sourc
 
 
 def _users(context: Context) -> set[str]:
-    """Return the users whose passwords a context may name; one is empty for a token without users."""
+    """Return the users whose passwords a context may name, in lower case; "" stands for a token without users."""
     names = (*context.passwords, context.user, *(token.user for token in context.tokens))
     return {name.lower() for name in names}
 
 
 def _places(context: Context, user: str, cluster_id: str = "") -> set[str]:
-    """Return where a context reads the password of a user; of its tokens only those of the cluster, if one is given."""
+    """Return the places from which a context reads a user's password.
+
+    Args:
+        cluster_id: If given, only this cluster's tokens are considered.
+    """
     sources = [context.passwords.get(user)]
     if context.user.lower() == user:
         sources.append(context.password)
     tokens = (token for token in context.tokens if cluster_id in ("", token.cluster))
     sources += [token.password for token in tokens if token.user.lower() == user]
-    return {_identity(source) for source in sources} - {""}
+    return {_comparison_key(source) for source in sources} - {""}
 
 
-def _identity(source: Source | None) -> str:
+def _comparison_key(source: Source | None) -> str:
     """Return a text that is equal for sources of the same value; empty for one that is given anew in each run.
 
     It is not to be shown, because the arguments of a command may be secret.
@@ -350,12 +385,12 @@ def _identity(source: Source | None) -> str:
     return real_place(typed_source(source))
 
 
-def _title(cluster: Cluster) -> str:
+def _display_name(cluster: Cluster) -> str:
     return ClusterNames({cluster.cluster_id: cluster.name}).full(cluster.cluster_id)
 
 
 def _are_copies(first: Cluster, second: Cluster) -> bool:
-    """Return whether both descend from one cluster, whose certificate every backup keeps."""
+    """Return whether two clusters descend from the same one, as their common cluster certificate shows."""
     return bool(first.certificates.cluster) and first.certificates.cluster == second.certificates.cluster
 
 

@@ -1,4 +1,12 @@
-"""The second part of the setup: the client hosts, their installation, and the CA that they trust."""
+"""The second part of `config setup`: finds the client hosts of each cluster, tests them and saves them.
+
+A client host is a machine with the CloudHSM client, on which hsmctl runs cloudhsm-cli over SSH. The candidates are the
+instances that the network admits to the HSMs, and this machine. A host can also be recorded without a login, so that
+only its network path is checked. The CA file that a working host trusts is copied too.
+
+`Setup` in `service.py` calls `HostSetup.run`. The `Draft` is the context that is being set up: it tries settings out
+and saves them. A section of the context holds the settings of one cluster.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +39,7 @@ from hsmctl.host.rules.serving import addressed_clusters, serving
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 
 _DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
-"""The user, an IPv6 address or a name, and the port."""
+"""Matches `[USER@]HOST[:PORT]`. Its groups are the user, an IPv6 address or a name, and the port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,14 +48,16 @@ class _Candidate:
 
     name: str
     source: str = ""
+    """What identifies the host in AWS, normally its instance id; empty if AWS does not know it."""
     address: str = ""
     destination: str = ""
-    """What ssh knows it as; empty if that must be asked."""
+    """The name under which ssh reaches the host; empty if the operator must be asked."""
     login_obstacle: str = ""
+    """Why hsmctl cannot log in to the host; empty if no reason is known."""
 
 
 class HostSetup:
-    """Gives each cluster the hosts through which its users and keys are read."""
+    """Gives each cluster the client hosts through which its users and keys are read."""
 
     def __init__(self, conversation: Conversation, draft: Draft, clusters: Sequence[Cluster]) -> None:
         self._conversation = conversation
@@ -55,41 +65,49 @@ class HostSetup:
         self._draft = draft
         self._connection = draft.connection
         self._clusters = clusters
-        self._served: dict[str, list[Cluster]] = {}
+        self._served_clusters: dict[str, list[Cluster]] = {}
         """The clusters that each host is configured for; a host that did not answer is missing."""
-        self._addressed: dict[str, list[Cluster]] = {}
+        self._addressed_clusters: dict[str, list[Cluster]] = {}
         """The clusters whose addresses each host has; it may have them under a wrong cluster ID."""
-        self._speakers: dict[str, str] = {}
+        self._connected_hosts: dict[str, str] = {}
         """By cluster ID, a host whose cloudhsm-cli is connected to it."""
-        self._known_ids: set[str] = set()
+        self._previously_served_ids: set[str] = set()
         """The clusters that the context had a host for before this run."""
 
     def run(self) -> None:
-        """Test the hosts that the context has, and offer the others."""
+        """Test the context's hosts, add those that the options name, and offer the other candidates."""
         if ssh_config := self._conversation.answers.ssh_config:
             self._draft.save({"ssh_config": str(ssh_config)})
         for name in self._connection.consoles.names():
             try:
-                self._test(name)
+                self._test_host(name)
             except Interrupted:
                 raise
             except HsmctlError as error:
                 self._tell(Mark.BAD, f"{name}: {error}", error.hint)
-        self._known_ids = {cluster.cluster_id for served in self._served.values() for cluster in served}
+        self._previously_served_ids = {
+            cluster.cluster_id for served in self._served_clusters.values() for cluster in served
+        }
         aliases = SshAliases(self._draft.context.ssh_config or overlooked_config())
         answers = self._conversation.answers
-        candidates = {cluster.cluster_id: self._candidates(cluster, aliases) for cluster in self._clusters}
+        candidates = {cluster.cluster_id: self._find_candidates(cluster, aliases) for cluster in self._clusters}
         every_candidate = list(dict.fromkeys(chain.from_iterable(candidates.values())))
         for text in answers.hosts:
-            chosen = self._possible_logins(every_candidate) if text == ALL else [_parse_host(text, every_candidate)]
-            for candidate in chosen:
-                admitting = [cluster for cluster in self._clusters if candidate in candidates[cluster.cluster_id]]
-                self._add(replace(candidate, destination=candidate.destination or candidate.address), admitting)
+            selected_hosts = (
+                self._possible_logins(every_candidate) if text == ALL else [_parse_host(text, every_candidate)]
+            )
+            for candidate in selected_hosts:
+                reachable_clusters = [
+                    cluster for cluster in self._clusters if candidate in candidates[cluster.cluster_id]
+                ]
+                self._add(
+                    replace(candidate, destination=candidate.destination or candidate.address), reachable_clusters
+                )
         if not answers.hosts:
             for cluster in self._clusters:
                 self._offer_logins(cluster, candidates[cluster.cluster_id])
         for cluster in self._clusters:
-            self._finish(cluster)
+            self._finish_cluster(cluster)
         for text in answers.recorded_hosts:
             if text != ALL and not _parse_host(text, every_candidate).source:
                 self._conversation.fail(_not_admitted(text))
@@ -97,37 +115,45 @@ class HostSetup:
             self._offer_to_record(cluster, candidates[cluster.cluster_id])
 
     def speaker(self, cluster: Cluster) -> str:
-        """Return the host that is connected to the cluster; empty if there is none."""
-        return self._speakers.get(cluster.cluster_id, "")
+        """Return the name of a host whose cloudhsm-cli is connected to the cluster; empty if there is none."""
+        return self._connected_hosts.get(cluster.cluster_id, "")
 
     def is_new(self, cluster: Cluster) -> bool:
-        """Return whether the context's hosts served only other clusters, to which its shared settings then belong."""
-        return bool(self._known_ids) and cluster.cluster_id not in self._known_ids
+        """Return whether the context had hosts before this run, but none for this cluster.
 
-    def _candidates(self, cluster: Cluster, aliases: SshAliases) -> list[_Candidate]:
-        """Return the hosts that may reach a cluster, those that ssh knows first."""
+        The settings that the context's clusters share, such as passwords, were then made for other clusters.
+        """
+        return bool(self._previously_served_ids) and cluster.cluster_id not in self._previously_served_ids
+
+    def _find_candidates(self, cluster: Cluster, aliases: SshAliases) -> list[_Candidate]:
+        """Return the hosts that may reach a cluster: this machine, then those that ssh knows, then the rest."""
         try:
-            admitted, unread = self._connection.use(AdmittedHosts).find(cluster)
+            admitted, read_errors = self._connection.use(AdmittedHosts).find(cluster)
         except HsmctlError as error:
-            admitted, unread = [], [str(error)]
-        for why in unread:
+            admitted, read_errors = [], [str(error)]
+        for why in read_errors:
             policy = Command("iam policy", "viewer", cluster=None)
             self._tell(Mark.UNREADABLE, f"Not all hosts of {title(cluster)} can be proposed; {why}", policy)
         tags = [host.name for host in admitted]
-        candidates = [self._candidate(host, aliases, is_unique=tags.count(host.name) == 1) for host in admitted]
+        candidates = [self._make_candidate(host, aliases, is_unique=tags.count(host.name) == 1) for host in admitted]
         candidates.sort(key=lambda candidate: (not candidate.destination, candidate.name))
         if shutil.which("cloudhsm-cli") or shutil.which(CLI):
             candidates.insert(0, _Candidate(name=LOCAL, destination=LOCAL))
         return candidates
 
-    def _candidate(self, host: AdmittedHost, aliases: SshAliases, *, is_unique: bool) -> _Candidate:
+    def _make_candidate(self, host: AdmittedHost, aliases: SshAliases, *, is_unique: bool) -> _Candidate:
+        """Make a candidate from an instance, and reuse the name of the context's entry for it, if any.
+
+        Args:
+            is_unique: Whether no other admitted instance has the same Name tag.
+        """
         names = [host.address, host.instance_id]
         if is_unique and host.has_plain_name:
             names.insert(0, host.name)
         destination = aliases.name_of(names)
-        taken = {entry.name for entry in self._draft.context.clients}
+        taken_names = {entry.name for entry in self._draft.context.clients}
         candidate = _Candidate(
-            name=host.name if host.name in names and host.name not in taken else host.instance_id,
+            name=host.name if host.name in names and host.name not in taken_names else host.instance_id,
             source=host.instance_id,
             address=host.address,
             destination=destination,
@@ -145,6 +171,7 @@ class HostSetup:
         return [candidate for candidate in candidates if candidate.name not in logins and not candidate.login_obstacle]
 
     def _offer_logins(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
+        """Ask which hosts hsmctl can log in to, until one connects to the cluster or the operator skips."""
         candidates = self._possible_logins(admitted)
         if self.speaker(cluster) and not candidates:
             return
@@ -161,16 +188,16 @@ class HostSetup:
             about = f"Users and keys are read through a host with cloudhsm-cli. None was found for {title(cluster)}."
             question = Question(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
         while answer := self._conversation.ask(question):
-            are_found = [self._add_typed(_parse_host(text, admitted), cluster) for text in answer.split(",") if text]
-            if all(are_found) and self.speaker(cluster):
+            were_added = [self._add_typed(_parse_host(text, admitted), cluster) for text in answer.split(",") if text]
+            if all(were_added) and self.speaker(cluster):
                 return
             question = replace(question, default="")
 
     def _offer_to_record(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
         """Offer to make the remaining instances clients without a login, so that their network paths are checked."""
         conversation = self._conversation
-        others = self._unregistered_instances(cluster, admitted)
-        if not others:
+        unregistered = self._unregistered_instances(cluster, admitted)
+        if not unregistered:
             return
 
         def record(answer: str) -> None:
@@ -179,38 +206,45 @@ class HostSetup:
                 if not _parse_host(name, admitted).source:
                     raise _not_admitted(name)
             sources = {_parse_host(name, admitted).source for name in names}
-            if chosen := [candidate for candidate in others if candidate.source in sources]:
-                self._record(chosen, [cluster])
-                says = f"Recorded {some([candidate.name for candidate in chosen])} without a login"
+            if selected_hosts := [candidate for candidate in unregistered if candidate.source in sources]:
+                self._record_without_login(selected_hosts, [cluster])
+                says = f"Recorded {some([candidate.name for candidate in selected_hosts])} without a login"
                 self._tell(Mark.REPORTED, f"{says}, for checks of the network path to {title(cluster)}")
 
         question = Question(
             text="Which shall be recorded without a login?",
             about=f"These hosts may also reach {title(cluster)}. Record your own, to have their network paths checked.",
-            choices={candidate.name: _description(candidate) for candidate in others},
-            default=ALL if cluster.cluster_id not in self._known_ids and len(others) <= MOST_LISTED else "",
+            choices={candidate.name: _description(candidate) for candidate in unregistered},
+            default=ALL
+            if cluster.cluster_id not in self._previously_served_ids and len(unregistered) <= MOST_LISTED
+            else "",
             several=True,
         )
-        given = conversation.answers.recorded_hosts
-        if not given:
+        names_from_options = conversation.answers.recorded_hosts
+        if not names_from_options:
             conversation.insist(question, record)
-        elif names_here := [text for text in given if text == ALL or _parse_host(text, others).source]:
+        elif names_here := [
+            text for text in names_from_options if text == ALL or _parse_host(text, unregistered).source
+        ]:
             record(question.answer(",".join(names_here)))
-        left_out = [candidate.name for candidate in self._unregistered_instances(cluster, others)]
+        left_out = [candidate.name for candidate in self._unregistered_instances(cluster, unregistered)]
         if left_out and not conversation.dialog.can_ask:
             says = f"Not recorded, so their network paths to {title(cluster)} are not checked: {some(left_out)}"
-            self._tell(Mark.UNPROVEN, says, self._again({"--record-host": ALL}))
+            self._tell(Mark.UNPROVEN, says, self._setup_command({"--record-host": ALL}))
 
     def _unregistered_instances(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> list[_Candidate]:
-        """Return the instances that are no clients of the cluster, but none with a login: its cluster is known."""
+        """Return the admitted instances that are not yet clients of the cluster.
+
+        Hosts with a login are left out, because their configuration has shown which clusters they serve.
+        """
         logins = self._connection.consoles.names()
         own_names = {entry.name for entry in self._connection.context_of(cluster).clients}
-        known = [entry for entry in self._draft.context.clients if entry.name in own_names or entry.name in logins]
-        sources = {entry.source for entry in known}
-        names = {entry.name for entry in known if not entry.source}
+        registered = [entry for entry in self._draft.context.clients if entry.name in own_names or entry.name in logins]
+        sources = {entry.source for entry in registered}
+        names = {entry.name for entry in registered if not entry.source}
         return [host for host in admitted if host.source and host.source not in sources and host.name not in names]
 
-    def _record(self, hosts: Sequence[_Candidate], clusters: Sequence[Cluster]) -> None:
+    def _record_without_login(self, hosts: Sequence[_Candidate], clusters: Sequence[Cluster]) -> None:
         """Save hosts without a login; one whose name is taken by now is named after its instance."""
         sources = {entry.name: entry.source for entry in self._draft.context.clients if entry.source}
         new_sources = {}
@@ -237,7 +271,11 @@ class HostSetup:
         return True
 
     def _add(self, candidate: _Candidate, meant_for: Sequence[Cluster]) -> None:
-        """Add a host that was chosen; without a login it is kept for the checks of the network."""
+        """Add a chosen host with a login; if that is skipped, record it for the network checks only.
+
+        Args:
+            meant_for: The clusters to list the host under, unless its own configuration names some.
+        """
         if candidate.name in self._connection.consoles.names():
             return
         question = Question(text=f"SSH name of {candidate.name}", default=candidate.address)
@@ -246,33 +284,34 @@ class HostSetup:
             return
         self._draft.drop()
         if candidate.source:
-            self._record([candidate], meant_for)
-            fix = self._again({"--host": Blank(f"{candidate.name}={HOST}")})
+            self._record_without_login([candidate], meant_for)
+            fix = self._setup_command({"--host": Blank(f"{candidate.name}={HOST}")})
             self._conversation.omit(f"Without a login, only the network path of {candidate.name} is checked", fix)
 
     def _add_with_login(self, candidate: _Candidate, destination: str) -> None:
-        member = f"clients.{candidate.name}"
+        """Try out the host's SSH settings, locate and test its client, and save the settings if that works."""
+        key_prefix = f"clients.{candidate.name}"
         if candidate.name == LOCAL:
-            settings = settings_of(member, name=LOCAL)
+            settings = settings_of(key_prefix, name=LOCAL)
         else:
-            settings = settings_of(member, **_ssh_settings(destination))
+            settings = settings_of(key_prefix, **_ssh_settings(destination))
             if not self._draft.context.ssh_config and (ssh_config := overlooked_config()):
                 settings["ssh_config"] = str(ssh_config)
         if candidate.source:
-            settings[f"{member}.source"] = candidate.source
+            settings[f"{key_prefix}.source"] = candidate.source
         self._draft.try_out(settings)
-        settings |= settings_of(member, **self._installation(candidate.name))
+        settings |= settings_of(key_prefix, **self._locate_installation(candidate.name))
         self._draft.try_out(settings)
-        self._test(candidate.name)
+        self._test_host(candidate.name)
         self._draft.save(settings)
 
-    def _installation(self, name: str) -> dict[str, str]:
-        """Return the paths of the host's client, unless they are the usual ones."""
+    def _locate_installation(self, name: str) -> dict[str, str]:
+        """Return the settings `cli` and `config_folder` for a host, except those with the default path."""
         answers = self._conversation.answers
         cli, folder = self._connection.clients.locate(name)
         if not cli:
-            typed = answers.cli or self._conversation.ask(Question(text=f"Path of cloudhsm-cli on {name}"))
-            cli, folder = self._connection.clients.locate(name, typed)
+            typed_path = answers.cli or self._conversation.ask(Question(text=f"Path of cloudhsm-cli on {name}"))
+            cli, folder = self._connection.clients.locate(name, typed_path)
         if not cli:
             fix = "install it there (hsmctl help client-hosts), or give its path with --cli"
             raise Conflict(f"no cloudhsm-cli on {name}", f"it is neither in {Path(CLI).parent} nor in PATH", fix)
@@ -281,22 +320,25 @@ class HostSetup:
         paths = {"cli": cli, "config_folder": folder}
         return {key: path for key, path in paths.items() if path not in (CLI, CLI_FOLDER)}
 
-    def _test(self, name: str) -> None:
-        """Say which clusters a host serves, and whether it connects; raises if its client cannot be read."""
+    def _test_host(self, name: str) -> None:
+        """Find out which clusters a host is configured for and whether it connects, and show the result.
+
+        Raises HsmctlError if the host's cloudhsm-cli or its configuration cannot be read.
+        """
         connection = self._connection
-        everything = connection.account.described()
+        all_clusters = connection.account.described()
         with connection.consoles.open(name, self._clusters[0].cluster_id) as console:
             version = console.version(in_terminal=False)
             configuration = console.configuration()
-        verdicts = {cluster.cluster_id: serving(configuration, cluster, everything) for cluster in everything}
-        self._served[name] = [
+        verdicts = {cluster.cluster_id: serving(configuration, cluster, all_clusters) for cluster in all_clusters}
+        self._served_clusters[name] = [
             cluster for cluster in connection.account.clusters() if verdicts[cluster.cluster_id].serves
         ]
-        self._addressed[name] = addressed_clusters(configuration, connection.account.clusters())
-        if not self._served[name]:
+        self._addressed_clusters[name] = addressed_clusters(configuration, connection.account.clusters())
+        if not self._served_clusters[name]:
             cluster_id = self._clusters_of(name, self._clusters)[0].cluster_id
             why = verdicts[cluster_id].why
-            if self._addressed[name]:
+            if self._addressed_clusters[name]:
                 why = f"has addresses of {cluster_id}, but {why}"
             self._tell(Mark.BAD, f"{name} {why}", Command("client check", name, cluster=cluster_id))
         for cluster in self._clusters:
@@ -309,7 +351,7 @@ class HostSetup:
             except HsmctlError as error:
                 self._tell(Mark.BAD, f"{name} does not connect to {title(cluster)}: {error}", check)
                 continue
-            self._speakers.setdefault(cluster.cluster_id, name)
+            self._connected_hosts.setdefault(cluster.cluster_id, name)
             expected = len(cluster.active_hsms)
             says = f"cloudhsm-cli {version} on {name} is connected to {connected} of {counted(expected, 'HSM')}"
             if connected >= expected:
@@ -319,42 +361,47 @@ class HostSetup:
 
     def _clusters_of(self, name: str, meant_for: Sequence[Cluster]) -> Sequence[Cluster]:
         """Return the clusters under which a tested host is listed; `meant_for` if its configuration names none."""
-        return self._served[name] or self._addressed[name] or meant_for
+        return self._served_clusters[name] or self._addressed_clusters[name] or meant_for
 
     def _assign(self, hosts: Sequence[str], clusters: Sequence[Cluster]) -> None:
-        """List hosts in the sections of their clusters. A new list keeps the hosts that the cluster has had."""
-        before = {cluster.cluster_id: self._hosts_of(cluster) for cluster in clusters}
+        """Add hosts to the `clients` of each cluster's section. A new list keeps the cluster's earlier hosts."""
+        earlier_hosts = {cluster.cluster_id: self._hosts_of(cluster) for cluster in clusters}
         for cluster in clusters:
             if section := self._draft.section(cluster):
-                names = dict.fromkeys((*before[cluster.cluster_id], *hosts))
+                names = dict.fromkeys((*earlier_hosts[cluster.cluster_id], *hosts))
                 self._draft.save({"clients": json.dumps(list(names))}, section)
 
     def _hosts_of(self, cluster: Cluster) -> list[str]:
+        """Return the hosts of a cluster: its section's list, or else the context's hosts that serve it.
+
+        A host that did not answer counts as serving it, unless the cluster is new to the context.
+        """
         names = [entry.name for entry in self._connection.context_of(cluster).clients]
         section = self._draft.section(cluster)
-        own = section and self._draft.context.cluster.get(section.like or section.name)
-        if own and own.clients is not None:
+        section_settings = section and self._draft.context.cluster.get(section.like or section.name)
+        if section_settings and section_settings.clients is not None:
             return names
-        if_unknown = [] if self.is_new(cluster) else [cluster]
-        return [name for name in names if cluster in self._served.get(name, if_unknown)]
+        assumed_clusters = [] if self.is_new(cluster) else [cluster]
+        return [name for name in names if cluster in self._served_clusters.get(name, assumed_clusters)]
 
-    def _finish(self, cluster: Cluster) -> None:
+    def _finish_cluster(self, cluster: Cluster) -> None:
+        """Report a cluster without a working host; otherwise save its CA and check that key operations work."""
         host = self.speaker(cluster)
         if not host:
             says = f"{title(cluster)} has no working client host, so its users and keys are only counted"
-            self._conversation.omit(says, self._again({"--host": HOST}))
+            self._conversation.omit(says, self._setup_command({"--host": HOST}))
             return
         if host not in self._connection.host_names(cluster):
-            self._assign([host], self._served[host])
+            self._assign([host], self._served_clusters[host])
         try:
             self._record_ca(cluster, host)
         except HsmctlError as error:
             says = f"The CA of {title(cluster)} was not saved, which a new client host needs: {error}"
             self._conversation.omit(says, self._set_ca_command(cluster))
-        hosts = [name for name, served in self._served.items() if cluster in served]
+        hosts = [name for name, served in self._served_clusters.items() if cluster in served]
         results = self._connection.use(KeyPackages).check(hosts, seconds_left(), cluster.cluster_id)
-        if possible := [result.host for result in results if result.possible]:
-            self._tell(Mark.REPORTED, f"Key operations are possible on {some(possible)}")
+        if capable_hosts := [result.host for result in results if result.possible]:
+            self._tell(Mark.REPORTED, f"Key operations are possible on {some(capable_hosts)}")
             return
         for result in results:
             says = f"Key operations, which checks do not need, may fail on {result.host}: {result.says}"
@@ -384,7 +431,8 @@ class HostSetup:
         section = self._draft.section(cluster)
         return config_set_in(section, {"customer_ca": FILE})
 
-    def _again(self, options: dict[str, str]) -> Command:
+    def _setup_command(self, options: dict[str, str]) -> Command:
+        """Return the command to run the setup again, with these options if questions cannot be asked."""
         return Command("config setup", cluster=None, options={} if self._conversation.dialog.can_ask else options)
 
 
@@ -402,7 +450,7 @@ def _not_admitted(name: str) -> UsageError:
 
 
 def _parse_host(text: str, candidates: Iterable[_Candidate]) -> _Candidate:
-    """Return the host that `HOST` or `HOST=SSH-NAME` means; one unknown to AWS is named after its SSH name."""
+    """Return the candidate that `HOST` or `HOST=SSH-NAME` means, or a new one named after its SSH name."""
     word, _, destination = text.partition("=")
     parts = _DESTINATION.fullmatch(word)
     name = parts[2] if parts else word

@@ -1,4 +1,8 @@
-"""The search for the region of a profile's clusters, which tells a refusal from an empty region."""
+"""Searches the AWS regions for clusters, so that `config setup` can propose a region.
+
+`AccountSetup` calls `search_regions` if the region was not chosen explicitly. The result keeps regions that could not
+be read apart from regions without clusters, so that a denied request is never reported as "no cluster".
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,10 @@ from hsmctl.connection import Connection
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegionSearch:
-    """Holds the regions that have clusters, and those that could not be read; the profile's own comes first."""
+    """The clusters by region, and the errors of the regions that could not be read.
+
+    Regions without clusters are left out. The profile's own region comes first.
+    """
 
     clusters: Mapping[str, Sequence[Cluster]]
     errors: Mapping[str, HsmctlError]
@@ -33,10 +40,9 @@ class RegionSearch:
 
 
 def search_regions(connection: Connection) -> RegionSearch:
-    """Look in the connection's region, and in all others unless it has a cluster.
+    """Search the connection's region for clusters, and all other regions if it has none.
 
-    Raises:
-        HsmctlError: no region could be read, for example because the credentials are missing or have expired.
+    Raises HsmctlError if no region could be read, for example because the credentials are missing or have expired.
     """
     own_region = connection.context.region
     clusters: dict[str, Sequence[Cluster]] = {}
@@ -48,8 +54,8 @@ def search_regions(connection: Connection) -> RegionSearch:
             errors[own_region] = error
     if not any(clusters.values()):
         aws = connection.aws
-        others = [region for region in aws.regions() if region != own_region]
-        outcomes = each(others, lambda region: aws.plane_in(region, 1).clusters(()), clock=connection.clock)
+        other_regions = [region for region in aws.regions() if region != own_region]
+        outcomes = each(other_regions, lambda region: aws.plane_in(region, 1).clusters(()), clock=connection.clock)
         for region, outcome in sorted(dict(outcomes).items()):
             if isinstance(outcome, Failed):
                 errors[region] = outcome.error
@@ -57,8 +63,12 @@ def search_regions(connection: Connection) -> RegionSearch:
                 clusters[region] = existing_clusters(outcome.value)
     if not clusters:
         raise min(errors.values(), key=lambda error: (isinstance(error, Unreachable), _may_be_disabled(error)))
-    return RegionSearch(clusters={region: listed for region, listed in clusters.items() if listed}, errors=errors)
+    return RegionSearch(
+        clusters={region: region_clusters for region, region_clusters in clusters.items() if region_clusters},
+        errors=errors,
+    )
 
 
 def _may_be_disabled(error: HsmctlError) -> bool:
+    """Return whether the error is one that AWS gives for a region that the account has not enabled."""
     return error.what in (NOT_ENABLED, UNKNOWN_CREDENTIALS)

@@ -1,4 +1,9 @@
-"""The whole setup, and the first sync check with which it ends. It only reads from AWS and from hosts."""
+"""Runs the guided setup behind `config setup` and the first start of the terminal UI.
+
+`Setup.run` goes through three parts: the account and its clusters (`account.py`), the client hosts (`hosts.py`), and
+the crypto users' passwords (`users.py`). It ends with a sync check of each cluster, which tests whether all HSMs hold
+the same keys. It only reads from AWS and from hosts; the answers are saved as a context in the configuration file.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +38,13 @@ _WORST_FIRST = (ExitCode.NO, ExitCode.PARTIAL, ExitCode.UNKNOWN)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FirstCheck:
-    """The sync check of one cluster."""
+    """The result of the sync check with which the setup of one cluster ends."""
 
     cluster_id: str
     name: str
     verdict: SyncVerdict
     says: str
+    """The result as a sentence."""
     all_keys: bool
     """Whether every key of the cluster was listed."""
     next_step: str | None = None
@@ -46,7 +52,7 @@ class FirstCheck:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetupResult:
-    """A context that is saved, and what its first checks have found."""
+    """The context that the setup has saved, and the results of its first checks."""
 
     path: str
     context: str
@@ -59,14 +65,14 @@ class SetupResult:
 
     @property
     def exit_code(self) -> ExitCode:
-        """That of the worst check."""
+        """The exit code of the worst check; at least PARTIAL if `has_failed` is set, unless a check says NO."""
         codes = {check.verdict.exit_code for check in self.checks}
         if self.has_failed:
             codes.add(ExitCode.PARTIAL)
         return next((code for code in _WORST_FIRST if code in codes), ExitCode.OK)
 
     def outcome(self) -> Iterator[tuple[Mark, str, str]]:
-        """The last lines of a setup: the mark, text and next step of each."""
+        """Yield the closing lines of the setup, each as a mark, a text and a next step."""
         saved = f"The context {self.context} is saved in {self.path}"
         if self.read_only:
             saved += ". It refuses changes until you run: " + config_set({"read_only": "false"})
@@ -77,7 +83,7 @@ class SetupResult:
 
 
 class Setup:
-    """One run. Every answer is saved at once, so it can be interrupted, and run again for what is new."""
+    """One run of the setup. Each answer is saved at once, so it can be interrupted and run again."""
 
     def __init__(
         self, dialog: Dialog, answers: Answers, connect: Callable[[Settings], Connection], environ: Mapping[str, str]
@@ -87,11 +93,14 @@ class Setup:
         self._environ = environ
 
     def run(self, flags: Flags, on_saved: Callable[[Connection], object]) -> SetupResult:
-        """Set up the context that the options choose; `on_saved` gets its connection as soon as it is in the file.
+        """Set up the context that the options choose, and check its clusters.
 
-        Raises:
-            Interrupted: the operator has ended it.
-            HsmctlError: no sign-in has worked, or the file cannot be written.
+        Raises Interrupted if the operator has ended the setup.
+
+        Raises HsmctlError if no sign-in has worked, or the file cannot be written.
+
+        Args:
+            on_saved: Is called with the context's connection as soon as the context is in the file.
         """
         conversation = self._conversation
         connection = AccountSetup(conversation, self._connect, flags, self._environ).run()
@@ -113,19 +122,20 @@ class Setup:
         )
 
     def _offer_report(self, transcript: CliTranscript, checks: Sequence[FirstCheck]) -> None:
-        """Lead to `doctor` if keys stay unchecked, and cloudhsm-cli has not answered as hsmctl assumes."""
-        surprises = transcript.surprises()
+        """Suggest a bug report if a check is incomplete and cloudhsm-cli has answered in an unexpected format."""
+        format_differences = transcript.surprises()
         unfinished = [check for check in checks if not check.all_keys or check.next_step]
-        if surprises and unfinished:
-            says = f"cloudhsm-cli does not answer as hsmctl expects: {surprises[0]}"
+        if format_differences and unfinished:
+            says = f"cloudhsm-cli does not answer as hsmctl expects: {format_differences[0]}"
             self._conversation.omit(says, bug_report_advice(unfinished[0].cluster_id))
 
     def _usable_clusters(self, connection: Connection) -> list[Cluster]:
+        """Return the selected clusters that can be checked, and report the others as omitted."""
         connection.account.keep_answers()
-        typed = self._conversation.answers.clusters
+        selected_names = self._conversation.answers.clusters
         clusters = []
         for cluster in connection.account.clusters():
-            if typed and cluster.cluster_id not in typed and cluster.name not in typed:
+            if selected_names and cluster.cluster_id not in selected_names and cluster.name not in selected_names:
                 continue
             if cluster.active_hsms and cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED):
                 clusters.append(cluster)
@@ -136,6 +146,7 @@ class Setup:
         return clusters
 
     def _set_up(self, draft: Draft, clusters: Sequence[Cluster]) -> list[FirstCheck]:
+        """Set up the hosts and the crypto users of the clusters, then check each cluster."""
         conversation = self._conversation
         hosts = HostSetup(conversation, draft, clusters)
         hosts.run()
@@ -154,17 +165,22 @@ class Setup:
             conversation.dialog.tell(Mark.BAD, f"The password source of {user} was not saved: no such user was found")
             conversation.has_failed = True
         draft.connection.account.forget_answers()
-        return [self._check(draft, cluster, allowed_users.get(cluster.cluster_id)) for cluster in clusters]
+        return [self._run_first_check(draft, cluster, allowed_users.get(cluster.cluster_id)) for cluster in clusters]
 
-    def _check(self, draft: Draft, cluster: Cluster, users: Sequence[str] | None) -> FirstCheck:
-        """Check a cluster, logged in as these users only; None if it has no host that lists them."""
+    def _run_first_check(self, draft: Draft, cluster: Cluster, users: Sequence[str] | None) -> FirstCheck:
+        """Run the sync check of a cluster.
+
+        Args:
+            users: The only crypto users that it may log in as. If this is empty, it uses a client host without a login;
+                if None, it uses only AWS's key counts.
+        """
         self._conversation.dialog.tell(Mark.PENDING, f"Checking {title(cluster)}")
         connection = draft.connection
         draft.drop()
         level = EvidenceLevel.CONTROL if users is None else EvidenceLevel.HOST
         if users:
             level = EvidenceLevel.LOGIN
-            _keep_only(connection, cluster, users)
+            _limit_to_users(connection, cluster, users)
             connection.use(KeyListings).ask_passwords(cluster.cluster_id)
         check = FirstCheck(
             cluster_id=cluster.cluster_id,
@@ -193,18 +209,18 @@ class Setup:
         )
 
 
-def _keep_only(connection: Connection, cluster: Cluster, users: Sequence[str]) -> None:
-    """Let the connection know no password but those of these users."""
+def _limit_to_users(connection: Connection, cluster: Cluster, users: Sequence[str]) -> None:
+    """Change the connection's settings, without saving them, so that only these users have passwords."""
     sources = {
         user: connection.checking_source(cluster.cluster_id, user) or Source(SourceKind.PROMPT) for user in users
     }
-    first, *others = users
+    first_user, *other_users = users
     context = replace(
         connection.context_of(cluster),
-        user=first,
-        password=sources[first],
+        user=first_user,
+        password=sources[first_user],
         passwords=sources,
-        crypto_users=tuple(others),
+        crypto_users=tuple(other_users),
         tokens=(),
     )
     connection.use_settings(replace(connection.settings, context=context))

@@ -1,4 +1,10 @@
-"""The third part of the setup: a cluster's crypto users, and where their passwords are."""
+"""The third part of `config setup`: asks where the passwords of a cluster's crypto users are stored.
+
+`Setup` in `service.py` calls `UserSetup.run` for each cluster with a working client host. The operator names a source
+or place, such as `secretsmanager:NAME`, and never the password itself. It is tested by a login, and saved in the
+`Draft`, the context that is being set up, or in the context's section for this cluster. A skipped user becomes "count
+only": checks compare the number of its keys, but do not list them.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +31,21 @@ from hsmctl.password.history import source_text
 from hsmctl.password.places import PasswordPlaces, sources_by_user
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 
-_PLACES = "Give a place, not the password: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER or prompt."
+_PLACE_HELP = (
+    "Give a place, not the password: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER or prompt."
+)
 
 
 class UserSetup:
     """Asks for the passwords that the context lacks. None is tried without the operator's consent."""
 
     def __init__(self, conversation: Conversation, draft: Draft, cluster: Cluster, *, is_new: bool) -> None:
-        """Prepare the questions; a cluster that `is_new` in its context has inherited other clusters' passwords."""
+        """Prepare the questions for one cluster.
+
+        Args:
+            is_new: Whether the cluster is new in a context that has other clusters. The passwords that it inherits from
+                the context are then theirs.
+        """
         self._conversation = conversation
         self._draft = draft
         self._connection = draft.connection
@@ -40,8 +53,8 @@ class UserSetup:
         self._cluster = cluster
         self._is_new = is_new
         self._users: Sequence[HsmUser] = ()
-        self._allowed: list[str] = []
-        self._skipped: list[str] = []
+        self._allowed_users: list[str] = []
+        self._skipped_users: list[str] = []
         self.used_answers: set[str] = set()
         """The keys of `Answers.password_sources` that name a user of this cluster."""
 
@@ -55,42 +68,46 @@ class UserSetup:
         with self._connection.console.open(cluster.cluster_id, host) as console:
             self._users = console.users()
             names = [user.name for user in self._users if user.may_own_keys and user.name != KMS_USER]
-            self._tell_what_is_there(names)
-            given = {name: self._given_source(name) for name in names}
-            known = [name for name in names if self._is_known(name) and not given[name]]
+            self._show_inventory(names)
+            option_sources = {name: self._source_from_options(name) for name in names}
+            configured_users = [name for name in names if self._is_configured(name) and not option_sources[name]]
             for name in names:
-                if name not in known:
-                    question = Question(text=f"Where is the password of {name}?", about=_PLACES)
-                    self._add(console, name, question, given[name])
-            if known:
-                self._test_known(console, known)
-        for name in self._skipped:
-            self._count_only(name)
-        return self._allowed
+                if name not in configured_users:
+                    question = Question(text=f"Where is the password of {name}?", about=_PLACE_HELP)
+                    self._ask_for_source(console, name, question, option_sources[name])
+            if configured_users:
+                self._test_configured_users(console, configured_users)
+        for name in self._skipped_users:
+            self._save_as_count_only(name)
+        return self._allowed_users
 
-    def _test_known(self, console: CliConsole, names: Sequence[str]) -> None:
-        """Ask for another place only for a password that no longer works."""
-        if not self._may_try(f"Log in as {some(names)} for the check?"):
+    def _test_configured_users(self, console: CliConsole, names: Sequence[str]) -> None:
+        """Test the passwords that the context already names, and ask for a new place if one fails."""
+        if not self._has_consent(f"Log in as {some(names)} for the check?"):
             self._omit_untried(names)
             return
         for name in names:
             try:
-                self._test(console, name)
+                self._test_login(console, name)
             except Interrupted:
                 raise
             except HsmctlError as error:
                 self._conversation.fail(error)
-                self._add(console, name, Question(text=f"Where is the current password of {name}?", about=_PLACES), "")
+                self._ask_for_source(
+                    console, name, Question(text=f"Where is the current password of {name}?", about=_PLACE_HELP), ""
+                )
             else:
-                self._allowed.append(name)
+                self._allowed_users.append(name)
 
-    def _tell_what_is_there(self, names: Sequence[str]) -> None:
+    def _show_inventory(self, names: Sequence[str]) -> None:
+        """Show the number of the cluster's keys and the names of its crypto users."""
         users = f"{counted(len(names), 'crypto user')}{': ' if names else ''}{some(names)}"
-        keys = self._connection.use(KeyListings).count(self._cluster).keys
-        what = users if keys is None else f"{counted(keys, 'key')} and {users}"
-        self._conversation.dialog.tell(Mark.REPORTED, f"{title(self._cluster)} has {what}")
+        key_count = self._connection.use(KeyListings).count(self._cluster).keys
+        inventory = users if key_count is None else f"{counted(key_count, 'key')} and {users}"
+        self._conversation.dialog.tell(Mark.REPORTED, f"{title(self._cluster)} has {inventory}")
 
-    def _given_source(self, name: str) -> str:
+    def _source_from_options(self, name: str) -> str:
+        """Return the source that --password-source gives for a user, and mark it as used; empty if none."""
         sources = self._conversation.answers.password_sources
         for key in (f"{self._cluster.cluster_id}/{name}", f"{self._cluster.name}/{name}", name):
             if key in sources:
@@ -98,7 +115,7 @@ class UserSetup:
                 return sources[key]
         return ""
 
-    def _is_known(self, name: str) -> bool:
+    def _is_configured(self, name: str) -> bool:
         """Return whether the context says how this user of this cluster logs in."""
         cluster_id = self._cluster.cluster_id
         if self._inherits_password(name):
@@ -113,23 +130,28 @@ class UserSetup:
         in_force = self._connection.checking_source(self._cluster.cluster_id, name)
         return self._is_new and shared is not None and shared == in_force
 
-    def _add(self, console: CliConsole, name: str, question: Question, given: str) -> None:
-        if self._conversation.insist(question, partial(self._test_and_save, console, name), given):
+    def _ask_for_source(self, console: CliConsole, name: str, question: Question, option_source: str) -> None:
+        """Ask where a user's password is, then test and save it; if the question is skipped, report that.
+
+        Args:
+            option_source: The source from --password-source, which is tried first; empty if there is none.
+        """
+        if self._conversation.insist(question, partial(self._test_and_save, console, name), option_source):
             return
         self._draft.drop()
         says = f"The keys of {name} are only counted"
-        is_decided = self._conversation.dialog.can_ask  # a script that lacks an option has not chosen anything
+        is_decided = self._conversation.dialog.can_ask  # a missing option in a script is no decision to skip
         if self._inherits_password(name) or is_decided:
-            self._skipped.append(name)
+            self._skipped_users.append(name)
             if place := source_text(self._connection.checking_source(self._cluster.cluster_id, name)):
                 says += f", and this cluster does not read {place}"
-        elif self._is_known(name):
+        elif self._is_configured(name):
             says += " now; the context keeps the place of its password"
         options = {} if self._conversation.dialog.can_ask else {"--password-source": Blank(f"{name}={PASSWORD_SOURCE}")}
         fix = Command("config setup", cluster=None, options=options)
         self._conversation.omit(says, fix)
 
-    def _count_only(self, name: str) -> None:
+    def _save_as_count_only(self, name: str) -> None:
         """Save that no check of this cluster asks for a user's password, or logs in with an inherited one."""
         section = self._draft.section(self._cluster)
         if name == self._connection.context_of(self._cluster).user.lower():
@@ -142,55 +164,62 @@ class UserSetup:
         self._draft.save(settings, section)
 
     def _choose_other_user(self) -> None:
-        """Give the key commands a user whose password was not skipped, if there is one."""
+        """Make a user whose password was not skipped the default for key commands, if there is one."""
         for user in self._users:
             source = self._connection.checking_source(self._cluster.cluster_id, user.name)
-            if source and user.may_own_keys and user.name not in (KMS_USER, *self._skipped):
+            if source and user.may_own_keys and user.name not in (KMS_USER, *self._skipped_users):
                 settings = {"user": user.name, "password": typed_source(source)}
                 self._draft.save(settings, self._draft.section(self._cluster))
                 return
 
-    def _counted_users(self) -> set[str]:
+    def _count_only_users(self) -> set[str]:
         return {user.lower() for user in self._own_settings().count_only_users}
 
     def _own_settings(self) -> Context | ClusterEntry:
-        """Return what is saved where this cluster's answers go: in its section, or in the context."""
+        """Return the saved settings of the cluster's section, or of the context if it has no section."""
         return self._places.table(self._draft.section(self._cluster))
 
     def _test_and_save(self, console: CliConsole, name: str, source: str) -> None:
+        """Read the password from a source, test it if the operator agrees, and save the source."""
         section = self._draft.section(self._cluster)
         self._draft.drop()
-        settings = self._settings(name, source)
-        if name in self._counted_users():
-            settings["count_only_users"] = json.dumps(sorted(self._counted_users() - {name}))
+        settings = self._user_settings(name, source)
+        if name in self._count_only_users():
+            settings["count_only_users"] = json.dumps(sorted(self._count_only_users() - {name}))
         self._draft.try_out(settings, section)
         if source != SourceKind.PROMPT:
-            self._login(name)  # reads the password, which costs no attempt
-        may_try = self._may_try(f"Test it now? A wrong password counts towards locking {name}.")
+            self._read_login(name)  # reads the password, which costs no attempt
+        may_try = self._has_consent(f"Test it now? A wrong password counts towards locking {name}.")
         if may_try:
-            self._test(console, name)
+            self._test_login(console, name)
         self._draft.save(settings, section)
         if may_try:
-            self._allowed.append(name)
+            self._allowed_users.append(name)
         else:
             self._omit_untried([name])
 
-    def _test(self, console: CliConsole, name: str) -> None:
-        listing = self._connection.use(KeyListings).through(console, self._login(name), only_count=True)
+    def _test_login(self, console: CliConsole, name: str) -> None:
+        """Log in as a user and show how many keys it sees; raise the error if that fails."""
+        listing = self._connection.use(KeyListings).through(console, self._read_login(name), only_count=True)
         if name in listing.errors:
             self._connection.passwords.forget_refused()
             raise listing.errors[name]
         self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {counted(listing.missed_keys, 'key')}")
 
-    def _login(self, name: str) -> ListingLogins:
+    def _read_login(self, name: str) -> ListingLogins:
+        """Read a user's password without logging in; raise the error if it cannot be read."""
         listings = self._connection.use(KeyListings)
         logins = listings.logins(self._cluster.cluster_id, self._users, may_prompt=True, only=[name])
         if name in logins.left_out.errors:
             raise logins.left_out.errors[name]
         return logins
 
-    def _settings(self, name: str, source: str) -> dict[str, str]:
-        """Return a user's settings. The first user serves key commands; a check prompts only for a named user."""
+    def _user_settings(self, name: str, source: str) -> dict[str, str]:
+        """Return the settings that name the source of a user's password.
+
+        The first user becomes the context's `user`, which key commands log in as. A later user whose password is typed
+        is added to `crypto_users`, because a check prompts only for the users named there.
+        """
         context = self._connection.context_of(self._cluster)
         has_user = any(user.name == context.user.lower() for user in self._users)
         if not context.user or (self._is_new and not has_user):
@@ -201,7 +230,8 @@ class UserSetup:
             settings["crypto_users"] = json.dumps([*context.crypto_users, name])
         return settings
 
-    def _may_try(self, text: str) -> bool:
+    def _has_consent(self, text: str) -> bool:
+        """Return whether a password may be tried: by --test-passwords, or else by asking this question."""
         consent = self._conversation.answers.test_passwords
         if consent is None:
             return bool(self._conversation.ask(Question(text=text, default=YES, is_yes_or_no=True)))

@@ -1,1 +1,1 @@
-"""Files and keyring entries that hold a password."""
+"""Reads and writes the files and keyring entries that hold passwords."""

@@ -1,4 +1,9 @@
-"""Stores new passwords in a private file or in an encrypted keyring."""
+"""Stores an HSM user's password in a private file or in an encrypted keyring.
+
+`PasswordStorage` is the interface of all stores; `AwsPassword` implements it for Secrets Manager and SSM. The service
+`Passwords` opens a store from its place, a text such as `file:/media/a/admin`. During a rotation, the next password
+waits in a pending store beside the current one, and the old password can be kept as a copy.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +26,12 @@ class PasswordStorage(Protocol):
 
     @property
     def says(self) -> str:
-        """The place, such as `file /media/a/admin.txt`."""
+        """A description of the store for messages, such as `file /media/a/admin.txt`."""
         ...
 
     @property
     def word(self) -> str:
-        """The text that names the place in a plan; two texts for one place are equal."""
+        """The normalized place, such as `file:/media/a/admin.txt`, which plans record and compare."""
         ...
 
     def check_free(self) -> None:
@@ -43,11 +48,11 @@ class PasswordStorage(Protocol):
         ...
 
     def read(self) -> Secret | None:
-        """The stored secret, or None if the place is empty."""
+        """Return the stored secret, or None if the place is empty."""
         ...
 
     def pending(self) -> PasswordStorage:
-        """Where the user's next password is kept until it is set on the HSMs."""
+        """Return the store that holds the user's next password until it is set on the HSMs."""
         ...
 
     def replace(self, secret: Secret) -> None:
@@ -55,19 +60,19 @@ class PasswordStorage(Protocol):
         ...
 
     def replacement_warnings(self) -> tuple[str, ...]:
-        """What `replace` may be unable to preserve."""
+        """Return warnings about anything that `replace` may be unable to preserve."""
         ...
 
     def discard(self) -> None:
-        """Remove a pending password, if there is one."""
+        """Delete the stored password, if there is one. It is meant for the store that `pending` returns."""
         ...
 
     def copy(self, suffix: str) -> PasswordStorage:
-        """Where `keep` puts its copy."""
+        """Return the store in which `keep` puts its copy for this suffix. Nothing is copied."""
         ...
 
     def version_suffix(self) -> str:
-        """The suffix of a copy that the store keeps by itself after `replace`; empty if it keeps none."""
+        """Return the suffix of the old version that the store itself keeps after `replace`; empty if none."""
         ...
 
     def keep(self, suffix: str) -> None:
@@ -76,16 +81,15 @@ class PasswordStorage(Protocol):
 
 
 def password_storage(word: str) -> PasswordStorage:
-    """Open the storage that `file:/media/a/admin` or `keyring:SERVICE/USER` names.
+    """Return the store for a place such as `file:/media/a/admin` or `keyring:SERVICE/USER`.
 
-    Raises:
-        UsageError: the text has neither form.
+    Raises UsageError if the text has neither form.
     """
-    kind, _, where = word.partition(":")
-    if kind == "file" and where:
-        path = Path(absolute(where))
+    kind, _, location = word.partition(":")
+    if kind == "file" and location:
+        path = Path(absolute(location))
         return PasswordFile(Path(os.path.realpath(path.parent), path.name))
-    service, _, user = where.partition("/")
+    service, _, user = location.partition("/")
     if kind == "keyring" and service and user:
         return PasswordKeyring(service, user)
     raise UsageError(
@@ -103,16 +107,16 @@ class PasswordFile:
 
     @property
     def says(self) -> str:
-        """The place, for messages."""
+        """A description of the file for messages."""
         return f"file {self._path}"
 
     @property
     def word(self) -> str:
-        """The text that names this file in any folder."""
+        """The place `file:PATH`, with an absolute path."""
         return f"file:{self._path}"
 
     def check_free(self) -> None:
-        """Refuse a file that exists. Its folder may be missing until the password is saved."""
+        """Raise Conflict if the file exists and is not empty. Its folder need not exist yet."""
         if not self._is_empty():
             with suppress(Denied):
                 check_outputs((self._path, NEW_SECRET))
@@ -130,14 +134,14 @@ class PasswordFile:
         write_output(self._path, NEW_SECRET, secret.reveal().encode() + b"\n")
 
     def read(self) -> Secret | None:
-        """The stored secret; None if there is no file, or an empty one."""
+        """Return the stored secret; None if the file is missing or empty."""
         with explained(self._path, "read"):
             if not self._path.exists() or self._is_empty():
                 return None
         return read_secret(Source(SourceKind.FILE, (str(self._path),)), _refuse_prompt)
 
     def pending(self) -> PasswordFile:
-        """The file beside this one for the next password."""
+        """Return the file beside this one that holds the next password."""
         return self.copy(PENDING_SUFFIX)
 
     def replace(self, secret: Secret) -> None:
@@ -146,7 +150,7 @@ class PasswordFile:
             write_atomically(self._path, secret.reveal().encode() + b"\n", 0o600)
 
     def replacement_warnings(self) -> tuple[str, ...]:
-        """None: the file stays private."""
+        """Return no warnings, because a replaced file stays private."""
         return ()
 
     def discard(self) -> None:
@@ -155,11 +159,11 @@ class PasswordFile:
             self._path.unlink(missing_ok=True)
 
     def copy(self, suffix: str) -> PasswordFile:
-        """The file beside this one."""
+        """Return the file whose name is this one's with a suffix. Nothing is copied."""
         return PasswordFile(Path(f"{self._path}{suffix}"))
 
     def version_suffix(self) -> str:
-        """Empty: a file has no versions."""
+        """Return an empty text, because a file has no versions."""
         return ""
 
     def keep(self, suffix: str) -> None:
@@ -168,6 +172,7 @@ class PasswordFile:
             self.copy(suffix).put(password)
 
     def _is_empty(self) -> bool:
+        """Return whether the path is an existing regular file of size zero."""
         with suppress(OSError):
             status = self._path.lstat()
             return stat.S_ISREG(status.st_mode) and not status.st_size
@@ -183,12 +188,12 @@ class PasswordKeyring:
 
     @property
     def says(self) -> str:
-        """The place, for messages."""
+        """A description of the entry for messages."""
         return f"keyring {self._service}/{self._user}"
 
     @property
     def word(self) -> str:
-        """The text that names this entry."""
+        """The place `keyring:SERVICE/USER`."""
         return f"keyring:{self._service}/{self._user}"
 
     def check_free(self) -> None:
@@ -209,18 +214,18 @@ class PasswordKeyring:
         self.replace(secret)
 
     def pending(self) -> PasswordKeyring:
-        """The entry beside this one for the next password."""
+        """Return the entry that holds the next password."""
         return self.copy(PENDING_SUFFIX)
 
     def replace(self, secret: Secret) -> None:
         """Overwrite the entry."""
         import keyring
 
-        with self._unlocked():
+        with self._translate_errors():
             keyring.set_password(self._service, self._user, secret.reveal())
 
     def replacement_warnings(self) -> tuple[str, ...]:
-        """None: the entry stays in its keyring."""
+        """Return no warnings, because a replaced entry stays in its keyring."""
         return ()
 
     def discard(self) -> None:
@@ -228,15 +233,15 @@ class PasswordKeyring:
         import keyring
 
         if self.read() is not None:
-            with self._unlocked():
+            with self._translate_errors():
                 keyring.delete_password(self._service, self._user)
 
     def copy(self, suffix: str) -> PasswordKeyring:
-        """The entry beside this one."""
+        """Return the entry whose user name is this one's with a suffix. Nothing is copied."""
         return PasswordKeyring(self._service, self._user + suffix)
 
     def version_suffix(self) -> str:
-        """Empty: an entry has no versions."""
+        """Return an empty text, because an entry has no versions."""
         return ""
 
     def keep(self, suffix: str) -> None:
@@ -245,7 +250,8 @@ class PasswordKeyring:
             self.copy(suffix).put(password)
 
     @contextmanager
-    def _unlocked(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
+        """Convert an error of the keyring into Denied, with the advice to unlock it."""
         from keyring.errors import KeyringError
 
         try:
@@ -254,7 +260,7 @@ class PasswordKeyring:
             raise Denied(self.says, str(error), "unlock the keyring") from error
 
     def read(self) -> Secret | None:
-        """The stored secret, or None."""
+        """Return the stored secret; None if there is no entry."""
         return keyring_password(self._service, self._user)
 
 
