@@ -188,6 +188,12 @@ class ResultSummary:
     headline: str
     facts: Sequence[tuple[str, str]]
     """Names and values."""
+    findings: Sequence[ResultSummary] = ()
+    """Parts with a sign, a headline and facts of their own."""
+    table: Sequence[Sequence[str | int]] = ()
+    """The headings, then the rows. Numbers are aligned to the right."""
+    document: str = ""
+    """A text that is shown, copied and saved as it is, such as a PEM."""
     notes: Sequence[str] = ()
     """Lines that may begin with a sign."""
 

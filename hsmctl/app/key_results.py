@@ -7,15 +7,19 @@ from dataclasses import replace
 from pathlib import Path
 
 from hsmctl.app.form_fields import ResultSummary
+from hsmctl.app.key_reports import inventory_summary, lint_summary
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.key.commands.access_options import sharing_lines
+from hsmctl.key.commands.data_key import DataKeyFiles
 from hsmctl.key.commands.derive import KeyDerived
 from hsmctl.key.commands.file_output import DataMade, KeyWritten
 from hsmctl.key.commands.generate import KeyMade, coverage_lines
 from hsmctl.key.commands.import_export import ImportedKey
+from hsmctl.key.commands.inventory import KeyInventory
 from hsmctl.key.commands.issue import CertificateWritten
 from hsmctl.key.commands.key_table import KeyRow
+from hsmctl.key.commands.lint import KeyLint
 from hsmctl.key.commands.sign import SignatureChecked, SignatureMade
 from hsmctl.token.rules.key import MaterialKind, text
 from hsmctl.token.rules.key_name import name_in_result
@@ -23,7 +27,13 @@ from hsmctl.token.rules.key_purpose import USES
 
 
 def key_result(verb: str, document: object) -> ResultSummary | None:
-    """Return the summary of a key command's answer; None if that is a list, or a text to copy, such as a PEM."""
+    """Return the summary of a key command's answer; None if it has none, such as a list."""
+    if isinstance(document, KeyLint):
+        return lint_summary(document)
+    if isinstance(document, KeyInventory):
+        return inventory_summary(document)
+    if isinstance(document, DataKeyFiles):
+        return _data_key(document, is_new=verb == "generate")
     if isinstance(document, KeyMade):
         return _new_key("Created", document.keys, document)
     if isinstance(document, ImportedKey):
@@ -70,10 +80,21 @@ def _checked(checked: SignatureChecked) -> ResultSummary:
     return ResultSummary(mark=Mark.BAD, headline="The signature is not valid", facts=facts)
 
 
+def _data_key(files: DataKeyFiles, *, is_new: bool) -> ResultSummary:
+    facts = [("Protected by", name_in_result(files.key)), ("Encrypted key", str(Path(files.encrypted).absolute()))]
+    notes = []
+    if files.plaintext:
+        facts.append(("Plain key", str(Path(files.plaintext).absolute())))
+        notes.append(f"{Mark.ATTENTION.glyph} Delete the plain key after use.")
+    action = "Created" if is_new else "Decrypted"
+    return ResultSummary(headline=f"{action} a {files.bits}-bit data key", facts=facts, notes=notes)
+
+
 def _written(document: object) -> ResultSummary | None:
     if not isinstance(document, SignatureMade | KeyWritten | DataMade | KeyDerived | CertificateWritten):
         return None
-    if not document.written_to:
+    public_text = document.text if isinstance(document, KeyWritten | CertificateWritten) else None
+    if not (document.written_to or public_text):
         return None
     facts = [("Key", name_in_result(document.key))]
     if isinstance(document, SignatureMade):
@@ -93,5 +114,7 @@ def _written(document: object) -> ResultSummary | None:
         facts.append(("Size", counted(document.bytes, "byte")))
     else:
         facts += [("Algorithm", document.algorithm.upper()), ("Size", counted(document.bytes, "byte"))]
+    if public_text and not document.written_to:
+        return ResultSummary(headline="Ready to copy or save", facts=facts, document=public_text)
     path = Path(document.written_to).absolute()
     return ResultSummary(headline=f"Saved {path.name}", facts=(*facts, ("Folder", str(path.parent))))

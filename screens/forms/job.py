@@ -24,7 +24,7 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.screens.state.command import ArgumentKind
 
-from hsmctl.app.form_fields import FieldValues, Form, Layout
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.settings import Context
 from hsmctl.connection import Connection
@@ -68,5 +68,20 @@ def with_typed_fields(layout: Layout, situation: Situation) -> Layout:
         form = layout(values)
         missing = [name for name in situation.typed if not form.field(name) and name not in form.fixed]
         return replace(form, fields=(*form.fields, *(situation.form[name] for name in missing)))
+
+    return complete
+
+
+def with_advised_fields(layout: Layout, advised: Sequence[Field]) -> Layout:
+    """Add the fields that an error or a plan advises, and unfold those that the form has."""
+    advised_names = {form_field.name for form_field in advised}
+
+    def unfold_if_advised(form_field: Field) -> Field:
+        return replace(form_field, rare=form_field.rare and form_field.name not in advised_names)
+
+    def complete(values: FieldValues) -> Form:
+        form = layout(values)
+        missing = [form_field for form_field in advised if not form.field(form_field.name)]
+        return replace(form, fields=tuple(map(unfold_if_advised, (*form.fields, *missing))))
 
     return complete

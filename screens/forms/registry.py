@@ -19,7 +19,7 @@ from hsmctl.screens.forms.key_use import request_certificate, sign, verify
 from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
 from hsmctl.screens.forms.new_key import derive_secret, generate_key, import_key
 from hsmctl.screens.forms.picks import with_picks
-from hsmctl.screens.state.form_wording import with_fields_named
+from hsmctl.screens.state.window_wording import with_fields_named
 
 from hsmctl.app.form_fields import Layout
 
@@ -64,4 +64,4 @@ def layout_for(situation: Situation, *, at_once: bool = False) -> Layout:
         layout = with_typed_fields(job(situation), situation)
     layout = with_admin_fields(layout, situation)
     layout = with_lint_remarks(with_short_names(layout, situation), situation)
-    return lambda values: with_fields_named(layout(values))
+    return lambda values: with_fields_named(layout(values), situation.form.fields)

@@ -11,17 +11,20 @@ from typing import TYPE_CHECKING
 
 import click
 from hsmctl.screens.forms.admin_access import read_admin_needs
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import Situation, with_advised_fields
 from hsmctl.screens.forms.picks import LISTED, argument_kind
 from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.frame.plan_change import CANCELLED, changes_allowed, confirm_and_apply, run_covered
+from hsmctl.screens.frame.settings_prompt import settings_prompt
 from hsmctl.screens.frame.unavailable_command import is_undeclared
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.plan_wording import failed_check_fixes
 from hsmctl.screens.state.typed_settings import TypedSettings, shell_line
+from hsmctl.screens.state.window_wording import WindowWording
 from hsmctl.screens.widgets.answer_text import answer_lines
-from hsmctl.screens.widgets.form_window import FormWindow
+from hsmctl.screens.widgets.form_window import FormAdvice, FormWindow
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.result_window import ResultWindow
 
@@ -246,7 +249,8 @@ class _FormRun:
     async def plan(self, typed: FieldValues, *, may_ask: bool = True) -> None:
         """Show the plan without the form; if a value or a password is refused, the form.
 
-        With `may_ask`, the form is also shown if the plan lacks an approval file or an MFA key.
+        With `may_ask`, the form is also shown if the plan lacks an approval file or an MFA key. It is shown after a
+        cancelled plan whose failed checks advise one of its fields.
         """
         values = {**typed, **self.filled}
         try:
@@ -264,16 +268,28 @@ class _FormRun:
                 self.screen.hsmctl_app.key_queue.drop()
                 await self.ask(typed)
                 return
-        await self._confirm(answer.plan, values)
+        advice = failed_check_fixes(answer.plan)
+        if not await self._confirm(answer.plan, values) and self._wording.missing_fields(advice):
+            await self.ask(typed, advice=advice)
 
-    async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: HsmctlError | None = None) -> None:
-        """Show the form, and again with the same values if its plan is cancelled."""
+    async def ask(
+        self,
+        typed: FieldValues,
+        *,
+        at_once: bool = False,
+        refused: HsmctlError | None = None,
+        advice: Sequence[str] = (),
+    ) -> None:
+        """Show the form, and again with the same values if its plan is cancelled.
+
+        The form gets every field that `advice`, one of its errors or one of its plans names.
+        """
         layout = await self.window.wait(call(partial(layout_for, self._situation(typed), at_once=at_once)))
         if layout is None:
             return
         opening = settled(layout, {**self.filled, **typed})
         asks_nothing = all(field.rare and not (field.required or field.suggested) for field in opening.shown)
-        if self.form.plans and asks_nothing and not (refused or typed):
+        if self.form.plans and asks_nothing and not (refused or typed or advice):
             self.screen.hsmctl_app.key_queue.skipped_form = True
             await self.plan(opening.fixed, may_ask=False)
             self.screen.hsmctl_app.key_queue.skipped_form = False
@@ -281,7 +297,13 @@ class _FormRun:
         allowed = None
         if self.form.changes:
             allowed = partial(changes_allowed, self.session, self.window)
+        prompt = await self.window.wait(call(partial(settings_prompt, self.screen.hsmctl_app, self.session.connection)))
+        if prompt is None:
+            return
         while True:
+            if refused:
+                advice = [refused.hint]
+            layout = with_advised_fields(layout, self._wording.missing_fields(advice))
             form_window = FormWindow(
                 self.form,
                 self.filled,
@@ -294,8 +316,15 @@ class _FormRun:
                 at_once=at_once,
                 refused=refused,
                 allowed=allowed,
+                advice=FormAdvice(self._wording, prompt.offered, prompt.ask),
             )
             answer = await self.window.ask(form_window)
+            at_once = False
+            refused = None
+            if isinstance(answer, HsmctlError):
+                typed = form_window.entered
+                refused = answer
+                continue
             if not isinstance(answer, FormAnswer):
                 self._finish(answer, {})
                 return
@@ -307,8 +336,16 @@ class _FormRun:
             ):
                 return
             typed = form_window.entered
-            at_once = False
-            refused = None
+            advice = [*failed_check_fixes(answer.plan), *answer.plan.warnings]
+
+    @property
+    def _wording(self) -> WindowWording:
+        return WindowWording(
+            verb=" ".join(self.form.path),
+            options=self.form.fields,
+            context=self.session.connection.context,
+            cluster_id=first(self.filled, "cluster"),
+        )
 
     async def _confirm(self, plan: Plan, values: FieldValues, fields: Sequence[Field] = ()) -> bool:
         line = shell_line(self.form, values, context_options(self.session.connection.context))
@@ -415,11 +452,10 @@ def _approval_file(screen: BaseScreen, form: Form) -> FieldValues:
 def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     """Show the output of a command."""
     title = form.title
-    if answer.code:
+    if answer.code and not answer.summary:
         title += f" · exit {answer.code}"
-    screen.app.push_screen(
-        ResultWindow(title, answer_lines(answer, min(screen.size.width, _WINDOW_WIDTH) - _FRAME_WIDTH))
-    )
+    lines = answer_lines(answer, min(screen.size.width, _WINDOW_WIDTH) - _FRAME_WIDTH)
+    screen.app.push_screen(ResultWindow(title, lines, document=answer.summary.document if answer.summary else ""))
 
 
 def context_options(context: Context) -> tuple[str, ...]:

@@ -19,7 +19,6 @@ from hsmctl.screens.state.session_group import context_name
 from hsmctl.screens.state.shared_forms import APPROVE
 from textual.worker import WorkerError
 
-from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
 from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
@@ -33,6 +32,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 if TYPE_CHECKING:
     from hsmctl.screens.frame.base_screen import BaseScreen
     from hsmctl.screens.frame.session_app import SessionApp
+    from hsmctl.screens.frame.settings_prompt import SettingsPrompt
     from hsmctl.screens.state.context_session import ContextSession
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.widgets.confirm_window import Status
@@ -205,6 +205,7 @@ class _Review:
 
     secrets: PlanSecrets
     """Those of the plan that was offered last."""
+    _settings_prompt: SettingsPrompt
 
     def __init__(self, screen: BaseScreen, verb: str = "") -> None:
         self._screen = screen
@@ -218,6 +219,8 @@ class _Review:
 
     def _make_checked_offer(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
         from hsmctl.screens.frame.plan_fixes import plan_fixes
+        from hsmctl.screens.frame.settings_prompt import settings_prompt
+        from hsmctl.screens.state.plan_wording import plan_advice
 
         from hsmctl.app import forms
 
@@ -235,6 +238,7 @@ class _Review:
         without_clients = plans[1] if len(plans) > 1 else None
         secrets = PlanSecrets(connection, new_operation("", plans[0]))
         fixes = plan_fixes(plans, self._screen, self._verb)
+        self._settings_prompt = settings_prompt(self._screen.hsmctl_app, connection)
         offer = PlanOffer(
             plan=plans[0],
             without_clients=without_clients,
@@ -245,38 +249,13 @@ class _Review:
             context=connection.context,
             verb=self._verb,
             options=forms.form(self._verb.split()).fields if self._verb else (),
-            settings=self._savable_settings(plans[0]),
+            settings=self._settings_prompt.offered(plan_advice(plans[0], connection.context)),
         )
         return offer, secrets
 
-    def _savable_settings(self, plan: Plan) -> Sequence[Command]:
-        """Return the settings that a plan advises, if its context is in the configuration file."""
-        from hsmctl.screens.state.plan_wording import advised_settings
-        from hsmctl.screens.state.saved_settings import is_saved
-
-        commands = advised_settings(plan)
-        with suppress(HsmctlError):  # the plan then shows the commands, which name the cause
-            if commands and is_saved(self._session.connection.context, self._screen.hsmctl_app.config_file):
-                return commands
-        return ()
-
     async def ask_settings(self, commands: Sequence[Command]) -> bool:
-        """Open the form for these `config set` commands on top of the plan. Returns whether any was saved."""
-        from hsmctl.screens.forms.advised_settings import set_advised, settings_form
-        from hsmctl.screens.state.saved_settings import save_settings
-        from hsmctl.screens.widgets.form_window import FormWindow
-
-        app = self._screen.hsmctl_app
-        connection = self._session.connection
-
-        def save(values: FieldValues) -> FormAnswer:
-            save_settings(connection, app.config_file, partial(set_advised, commands, connection.context.name, values))
-            return FormAnswer()
-
-        window = FormWindow(settings_form(commands), {}, save, note=f"They are saved in {app.config_file}.")
-        answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
-        app.push_screen(window, answer.set_result)
-        return isinstance(await answer, FormAnswer)
+        """Open the form for these `config set` commands on top of the plan. Returns whether any setting was made."""
+        return await self._settings_prompt.ask(commands)
 
     def _with_saving(self, plan: Plan) -> Plan:
         """Add the saving of settings to a plan, except in the lab, which writes its context anew at every start."""

@@ -189,6 +189,8 @@ def _problem_count(sessions: SessionGroup) -> Spans:
         return _overall_state(sessions, "no problems")
     if not sessions.uses_aws:
         return _token_state(sessions)
+    if sessions.fleet.complete and any(session.has_unchecked_hosts for session in sessions.members):
+        return sign(Mark.UNPROVEN), (" hosts not checked", TextRole.MUTED)
     if sessions.fleet.complete:
         return _overall_state(sessions, "no problems")
     if sessions.fleet.loading:

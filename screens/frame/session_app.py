@@ -23,6 +23,7 @@ from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.base_app import BaseApp
 from textual.signal import Signal
 
+from hsmctl.base.command import Advice
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 
@@ -138,10 +139,15 @@ class SessionApp(BaseApp[None]):
         self._start(partial(self._look, afresh=afresh), "look")
 
     def refresh_unasked(self) -> None:
-        """Read what is due, and repeat the checks that are due."""
+        """Read what is due, and run the checks that are due."""
         self.look()
+        shown = self.last_cluster
+        clusters = self.sessions.fleet.clusters or ()
+        if len(clusters) == 1:
+            shown = clusters[0]
         for session in self.sessions.members:
-            for cluster in session.due_repeats():
+            is_its_cluster = shown is not None and self.sessions.of(shown) is session
+            for cluster in session.due_unasked(shown if is_its_cluster else None):
                 self._start(partial(session.check_everything, cluster), "check")
 
     def on_app_blur(self) -> None:
@@ -167,7 +173,13 @@ class SessionApp(BaseApp[None]):
 
     def show_error(self, error: HsmctlError) -> None:
         """Show an error and its next step for a moment."""
-        self.notify(for_shell(error_text(error), self.session.connection.context), severity="error", markup=False)
+        self.notify(error_text(error), severity="error", markup=False)
+
+    def notify(self, message: str, **options: Any) -> None:  # type: ignore[override]  # noqa: ANN401 - Textual's
+        """Show a toast. A command in it that has no context yet gets that of the current screen."""
+        if isinstance(message, Advice):
+            message = for_shell(message, self.session.connection.context)
+        super().notify(message, **options)
 
     def name_skipped_hosts(self) -> None:
         """Say which client host was used instead of a broken one, and read the problem that was stored for that."""
@@ -195,6 +207,15 @@ class SessionApp(BaseApp[None]):
         session = self.sessions.of(cluster) or self.session
         self._start(partial(session.check_everything, cluster, options), "check")
         self._start(partial(self._look_at, session, afresh=True), "look")
+
+    def check_without_prompt(self, cluster: Cluster) -> None:
+        """Do the same as `check_everything`, but leave out the sync check if a password would have to be typed."""
+        session = self.sessions.of(cluster) or self.session
+        if session.would_ask_password(cluster):
+            self._start(partial(session.check_hosts, cluster), "check")
+            self._start(partial(self._look_at, session, afresh=True), "look")
+        else:
+            self.check_everything(cluster)
 
     def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> None:
         """Compare the tokens of a context in the background."""

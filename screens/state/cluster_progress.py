@@ -11,6 +11,8 @@ from datetime import datetime, timedelta
 from enum import IntEnum
 from functools import cached_property
 
+from hsmctl.screens.state.step_counter import is_restore
+
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
@@ -122,6 +124,24 @@ class ClusterProgress:
                 records_by_stage[stage] = (*records_by_stage.get(stage, ()), operation.steps[number - 1])
         return records_by_stage
 
+    @property
+    def is_restore(self) -> bool:
+        """Return whether the operation creates the cluster from a backup."""
+        return self.operation is not None and is_restore(self.operation.plan)
+
+    @cached_property
+    def stages(self) -> tuple[Stage, ...]:
+        """Return the steps to list: all ten, or for a restore only those of its plan."""
+        if self.is_restore:
+            return tuple(self.records)
+        return tuple(Stage)
+
+    def number_of(self, stage: Stage) -> int:
+        """Return the number of a step in the list; 0 if it is not listed."""
+        if stage in self.stages:
+            return self.stages.index(stage) + 1
+        return 0
+
     @cached_property
     def passed(self) -> Mapping[Stage, Mark]:
         """Return the steps that lie behind, each with what is known about it."""
@@ -131,14 +151,14 @@ class ClusterProgress:
                 marks.pop(stage, None)
             elif stage in (Stage.PREPARE, Stage.CLIENT, Stage.USERS):
                 marks[stage] = Mark.REPORTED
-        return marks
+        return {stage: mark for stage, mark in marks.items() if stage in self.stages}
 
     @cached_property
     def current(self) -> Stage | None:
         """Return the step that is running or comes next; None after the last."""
         if operation := self.open_operation:
             return next(stage for stage, records in self.records.items() if operation.left[0] in records)
-        return next((stage for stage in Stage if stage not in self.passed), None)
+        return next((stage for stage in self.stages if stage not in self.passed), None)
 
     @property
     def usually_left(self) -> timedelta:
@@ -206,7 +226,7 @@ def read_progress(connection: Connection, cluster_id: str, started_here: Collect
         certificates={file: checker.describe(pem) for file in (ANCHOR, SIGNED) if (pem := store.document(name, file))},
         transcript=store.transcript(name),
     )
-    if needs_activation(cluster):
+    if needs_activation(cluster) and not progress.is_restore:
         return replace(progress, sources=_sources(connection, cluster))
     return progress
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
+from hsmctl.screens.state.check_logins import may_check_unasked, needs_typed_password
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.state.status_reads import (
@@ -119,7 +120,11 @@ class ContextSession:
         self._all_read_at: datetime | None = None
         """When the status last included networks and backups."""
         self._repeat_at: dict[str, datetime] = {}
-        """By cluster id: when the checks that the operator has asked for are run again."""
+        """By cluster id: when its checks are run again. A cluster that is being checked has no entry."""
+        self._begun_ids: set[str] = set()
+        """The ids of the clusters for which a check of everything was begun."""
+        self._hosts_checked_ids: set[str] = set()
+        """The ids of the clusters whose client hosts were checked."""
         self._publish = publish
         self.epoch = 0
         """Counts the moments at which everything read before became outdated."""
@@ -403,30 +408,61 @@ class ContextSession:
         clock = self.connection.clock
         began = clock.now()
         self._repeat_at.pop(cluster.cluster_id, None)
-        await gather(self.check(cluster, options), self._check_hosts(cluster))
+        self._begun_ids.add(cluster.cluster_id)
+        await gather(self.check(cluster, options), self.check_hosts(cluster))
         rest = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
         self._repeat_at[cluster.cluster_id] = began + rest
 
-    def due_repeats(self) -> list[Cluster]:
-        """Return the clusters to check again unasked. The lab's are checked anyway; no failed login is repeated."""
+    def due_unasked(self, shown: Cluster | None) -> list[Cluster]:
+        """Return the clusters for which `check_everything` is due without a key; never after a failed login.
+
+        Those are the clusters that have had one, and the one that is `shown`. The lab's are checked anyway.
+        """
         if not self.has_focus or self.conveniences.free_reads:
             return []
         now = self.connection.clock.now()
         changing_ids = {run.plan.cluster_id for run in (*self.running, *self.fleet.unread_runs)}
         due_ids = {cluster_id for cluster_id, at in self._repeat_at.items() if at <= now} - changing_ids
+        if shown and not changing_ids and self._may_get_first_check(shown):
+            due_ids.add(shown.cluster_id)
         clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in due_ids]
         return [
             cluster for cluster in clusters if cluster.state.in_service and not self.fleet.check(cluster).needs_operator
         ]
 
-    async def _check_hosts(self, cluster: Cluster) -> None:
+    def _may_get_first_check(self, cluster: Cluster) -> bool:
+        if cluster.cluster_id in self._begun_ids or self.fleet.error:
+            return False
+        return may_check_unasked(self.connection, cluster)
+
+    def would_ask_password(self, cluster: Cluster) -> bool:
+        """Return whether a check of the cluster would open the window for a password, which is kept once it works."""
+        check = self.fleet.check(cluster)
+        was_entered = cluster.cluster_id in self._repeat_at and not check.needs_operator
+        return not was_entered and needs_typed_password(self.connection, cluster)
+
+    @property
+    def has_unchecked_hosts(self) -> bool:
+        """Return whether a cluster has client hosts that were not checked here. The lab's status asks them itself."""
+        if self.conveniences.free_reads:
+            return False
+        clusters = self.fleet.clusters or ()
+        unchecked = (cluster for cluster in clusters if cluster.cluster_id not in self._hosts_checked_ids)
+        return any(map(self._has_hosts_to_check, unchecked))
+
+    def _has_hosts_to_check(self, cluster: Cluster) -> bool:
+        return bool(cluster.active_hsms) and has_client_host(self.connection.context_of(cluster))
+
+    async def check_hosts(self, cluster: Cluster) -> None:
+        """Check the client hosts of a cluster, without a login."""
         changes = self.changes
-        if cluster.active_hsms and has_client_host(self.connection.context_of(cluster)):
+        if self._has_hosts_to_check(cluster):
             await self.share_hosts(cluster, changes, await call(partial(check_hosts, self.connection, cluster)))
 
     async def share_hosts(self, cluster: Cluster, changes: int, outcomes: HostChecks) -> None:
         """Show in every view what a check of client hosts has found, if `changes` is still as at its start."""
         await self._take_stored(cluster)
+        self._hosts_checked_ids.add(cluster.cluster_id)
         if changes == self.changes:
             self._facts.add_hosts(cluster, outcomes)
         self._set_fleet(self.fleet)
@@ -456,8 +492,11 @@ class ContextSession:
                 self._set_check(cluster, check)
             if check.judgement and not check.through_host:  # a check of the evidence may have followed the comparison
                 check = replace(check, memory=await self._take_stored(cluster))
+            if check.not_read:
+                self._complete_hint(check.not_read, cluster.cluster_id)
             check = replace(check, error=None)
         except HsmctlError as error:
+            self._complete_hint(error, cluster.cluster_id)
             check = replace(check, error=error)
         finally:
             self._set_check(
@@ -483,6 +522,7 @@ class ContextSession:
                     self._set_fleet(self.fleet._replace(token_check=check))
                 check = replace(check, error=None)
             except HsmctlError as error:
+                self._complete_hint(error, None)
                 check = replace(check, error=error)
             finally:
                 check = replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
@@ -525,7 +565,7 @@ class ContextSession:
                         self.connection.use_new_settings(plan.settings)  # the operation has a connection of its own
                 self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         except HsmctlError as error:
-            error.hint = for_shell(error.hint, self.connection.context, plan.cluster_id)
+            self._complete_hint(error, plan.cluster_id)
             run = with_error(run, error, clock.now())
             self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         if run.operation_id and plan.destructive:
@@ -535,6 +575,10 @@ class ContextSession:
                 operation = await call(partial(self.connection.operations.find, run.operation_id))
                 run = replace(run, risk=risk_after(operation))
         return run
+
+    def _complete_hint(self, error: HsmctlError, cluster_id: str | None) -> None:
+        """Give the commands in the next step of an error this context, and this cluster where they lack one."""
+        error.hint = for_shell(error.hint, self.connection.context, cluster_id)
 
     def due_checks(self) -> tuple[Cluster, ...]:
         """Return the clusters to check automatically: those repaired here; in the lab, all with an old check."""

@@ -6,18 +6,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from hsmctl.screens.state.form_wording import back_to_form, name_options, repeat_in_form
-from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.state.window_wording import WindowWording
 
 from hsmctl.app.form_fields import Field
-from hsmctl.base.command import Advice, Command, OptionAdvice, commands_in, for_cluster, joined, parts_of, waive
+from hsmctl.base.command import Advice, Command, commands_in, joined, parts_of
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.hints import BLANKS, SET_PRICE
+from hsmctl.base.settings.hints import SET_PRICE
+from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
+from hsmctl.cluster.rules.actions import ClusterAction
 
-_TO_SETTINGS = "press ^s"
+HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
+"""By the action of a step: how it changes the number of HSMs."""
 CLIENTS_BOX = "Update the client hosts"
 _WAIVED_TO = {
     "--now": "skip the wait",
@@ -37,20 +39,32 @@ def waiver_words(option: str) -> str:
     return _WAIVED_TO.get(option) or option.removeprefix("--").replace("-", " ")
 
 
-def advised_settings(plan: Plan) -> list[Command]:
-    """Return the `config set` commands that a plan advises, except those that leave the name of a setting open."""
-    fixes = (check.fix for check in fold_checks(summarize_plan(plan)).for_decision if not check.holds)
-    commands = (command for text in (*fixes, *plan.warnings, plan.cost) for command in commands_in(text))
-    return [
-        command
-        for command in dict.fromkeys(commands)
-        if command.verb == "config set" and all(BLANKS.isdisjoint(key.split(".")) for key in command.arguments[::2])
-    ]
+def failed_check_fixes(plan: Plan) -> list[str]:
+    """Return the next steps of the checks that a plan has failed."""
+    return [check.fix for check in fold_checks(summarize_plan(plan)).for_decision if not check.holds]
 
 
-def without_price_advice(cost: str) -> str:
-    """Return a plan's cost without the command that sets the price."""
-    return cost.removesuffix("; " + SET_PRICE)
+def plan_advice(plan: Plan, context: Context) -> list[str]:
+    """Return the texts of a plan that may advise a setting."""
+    return [*failed_check_fixes(plan), *plan.warnings, _cost_text(plan, context)]
+
+
+def _cost_text(plan: Plan, context: Context | None) -> str:
+    """Return what the plan means for the bill, also if it names no cost itself."""
+    if plan.cost:
+        return plan.cost
+    changes = [HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES]
+    added = sum(changes)
+    if added > 0:
+        cost = f"{counted(added, 'more HSM')}, billed by the hour"
+        if context and context.price_per_hour is None:
+            return cost + "; " + SET_PRICE
+        return cost
+    if added < 0:
+        return f"{counted(-added, 'HSM')} no longer billed"
+    if changes and changes[0] > 0:
+        return "1 more HSM, billed until the old one is deleted"
+    return ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,32 +84,35 @@ class PlanWording:
 
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps, warnings and cost reworded."""
-        steps = tuple(replace(step, says=self.named(step.says)) for step in plan.steps)
-        warnings = tuple(map(self._warning, dict.fromkeys(plan.warnings)))
-        cost = self._advice(plan.cost) if commands_in(SET_PRICE)[0] in self.settings else plan.cost
-        return replace(plan, title=self.named(plan.title), steps=steps, warnings=warnings, cost=cost)
+        steps = tuple(replace(step, says=self.text(step.says)) for step in plan.steps)
+        warnings = tuple(map(self.text, dict.fromkeys(plan.warnings)))
+        cost = _cost_text(plan, self.context)
+        if commands_in(SET_PRICE)[0] not in self.settings:
+            cost = cost.removesuffix("; " + SET_PRICE)
+        return replace(plan, title=self.named(plan.title), steps=steps, warnings=warnings, cost=self.text(cost))
 
     def check(self, check: Precondition) -> Precondition:
         """Return the check, reworded."""
-        parts = parts_of(name_options(check.fix, self._fields))
-        fix = self._advice(joined("", (self._reword_fix(part, check.waiver) for part in parts)))
-        what = self.named(check.what)
-        problem = self.named(check.problem)
-        return replace(check, what=what, problem=problem, why=self.named(check.why), fix=fix)
+        fix = self._wording.reword(check.fix, waiver=check.waiver)
+        what = self.text(check.what)
+        problem = self.text(check.problem)
+        return replace(check, what=what, problem=problem, why=self.text(check.why), fix=fix)
 
-    def _warning(self, warning: str) -> str:
-        return self.named(self._advice(name_options(warning, self._fields)))
+    def text(self, text: str) -> str:
+        """Return any sentence of the plan, reworded."""
+        return self._wording.reword(self.named(text))
 
     @property
-    def _fields(self) -> Sequence[Field]:
-        return (*self.form_fields, *self.options)
-
-    def _reword_fix(self, part: str, waiver: str | None) -> str:
-        if not (isinstance(part, Command) and part.repeats and part.verb == self.verb):
-            return back_to_form(part, self.form_fields)
-        if waiver and waiver in part.options:
-            return waive(waiver)
-        return repeat_in_form(part, self.form_fields)
+    def _wording(self) -> WindowWording:
+        return WindowWording(
+            verb=self.verb,
+            fields=self.form_fields,
+            options=self.options,
+            settings=self.settings,
+            is_plan=True,
+            context=self.context,
+            cluster_id=self.cluster_id,
+        )
 
     def named(self, text: str) -> str:
         """Put the cluster's name in the place of its id; not in commands and paths, which need the id."""
@@ -113,16 +130,3 @@ class PlanWording:
             if word.rstrip(".,:;") == self.cluster_id and not previous.startswith("--"):
                 words[index] = word.replace(self.cluster_id, self.cluster_name)
         return " ".join(words)
-
-    def _advice(self, text: str) -> str:
-        text = joined("", map(self._in_window, parts_of(text)))
-        if self.context:
-            return for_shell(text, self.context, self.cluster_id)
-        return for_cluster(text, self.cluster_id)
-
-    def _in_window(self, part: str) -> str:
-        if isinstance(part, OptionAdvice):
-            return part.in_window
-        if part in self.settings:
-            return _TO_SETTINGS
-        return part

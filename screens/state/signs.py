@@ -73,6 +73,11 @@ def hsm_subject(hsm_id: str) -> Subject:
     return is_about_hsm
 
 
+def hsm_health_subject(hsm_id: str) -> Subject:
+    """Return the state and the health of an HSM, without its keys, its users and the paths to it."""
+    return lambda problem: problem.topic is StatusTopic.HSM and hsm_id in problem.hsms
+
+
 def client_subject(name: str) -> Subject:
     """Return a client."""
     return lambda problem: problem.client == name

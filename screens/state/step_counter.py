@@ -16,9 +16,14 @@ def has_phases(plan: Plan) -> bool:
     return plan.noun == "cluster up" and len(plan_rows(plan.steps)) > _MOST_UNFOLDED
 
 
+def is_restore(plan: Plan) -> bool:
+    """Return whether the plan is a `cluster up` that creates its cluster from a backup."""
+    return plan.noun == "cluster up" and any(step.inputs.get("source_backup") for step in plan.steps)
+
+
 def numbered_rows(plan: Plan) -> list[PlanRow]:
-    """Return the rows of a plan, numbered without gaps. The rows of a phase share its number."""
-    if not has_phases(plan):
+    """Return the rows of a plan, numbered without gaps. The rows of a phase share its number, as in the wizard."""
+    if not (has_phases(plan) or is_restore(plan)):
         return plan_rows(plan.steps)
     return [row for rows in rows_by_phase(plan).values() for row in rows]
 

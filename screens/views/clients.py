@@ -66,7 +66,7 @@ REMOVE = form_command(
     label="remove",
     key="ctrl+d",
 )._replace(at_once=True)
-CHECK_HOSTS = UiCommand(name="check_clients", label="check", help="check every host again, without a login", key="c")
+CHECK_HOSTS = UiCommand(name="check_clients", label="check", help="check every host again, and the cluster", key="c")
 TEST = PROBE._replace(help="test the connection from this host to every HSM", key="T")
 CONFIGURE = form_command("configure", "write the HSMs' addresses to this host", "client", "configure", key="w")
 FORMS = (
@@ -212,9 +212,12 @@ class ClientsScreen(BaseScreen):
         self.reload()
 
     def action_check_clients(self) -> None:
-        """Check all hosts again, and read the status, which has their paths."""
+        """Check all hosts again, and the cluster of the selected one."""
         self.reload()
-        self.hsmctl_app.look(afresh=True)
+        if self.cluster:
+            self.hsmctl_app.check_without_prompt(self.cluster)
+        else:
+            self.hsmctl_app.look(afresh=True)
 
     def action_probe(self) -> None:
         """Test the connections of the selected host."""

@@ -12,7 +12,7 @@ from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
+from hsmctl.screens.state.command_list import CHECK, COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.signs import (
@@ -189,7 +189,7 @@ KMS_FORMS = (
 class KmsScreen(BaseScreen):
     """Key stores and KMS keys. It is not about one cluster, because a key store can outlive its cluster."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *KMS_FORMS)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *KMS_FORMS, CHECK)
     has_verdict = True
     main_commands: ClassVar[tuple[UiCommand, ...]] = (FIX, COPY, REFRESH, FILTER)
     own: OwnData[KmsKeyList]

@@ -19,6 +19,7 @@ from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, FIX, RE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.journal_page import JournalPage, read_page
+from hsmctl.screens.state.plan_wording import PlanWording
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.step_counter import numbered_rows, step_count
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -418,7 +419,8 @@ class OperationScreen(BaseScreen):
             return capital(entry.plan.title), _output_lines(entry.result)
         done, total = step_count(entry.plan, entry.done)
         state = ("State", f"{entry.state}, {done} of {counted(total, 'step')} done")
-        lines = [*fact_lines((state, *operation_facts(entry))), (), *plan_lines(entry.plan, width)]
+        wording = PlanWording(cluster_id=entry.plan.cluster_id or "", context=self.session.connection.context)
+        lines = [*fact_lines((state, *operation_facts(entry))), (), *plan_lines(entry.plan, wording, width)]
         if entry.journaled and (entry.interrupted or entry.journaled.state is OperationState.ABANDONED):
             first: Spans = ()
             if entry.interrupted:

@@ -311,7 +311,7 @@ class ConfirmWindow(Window[Plan | None]):
             noun = "other safety check" if self._failed else "safety check"
             yield _fold(f"✓ {counted(len(passed), noun)} passed", _part(partial(plan_text.check_lines, passed)))
         if checks.limits:
-            yield _part(partial(plan_text.limit_lines, [self._wording.named(limit) for limit in checks.limits]))
+            yield _part(partial(plan_text.limit_lines, [self._wording.text(limit) for limit in checks.limits]))
         if incomplete:
             title = f"{Mark.UNREADABLE.glyph} {counted(len(incomplete), 'check')} made only in part"
             yield _fold(title, _part(partial(plan_text.check_lines, incomplete)))
@@ -559,7 +559,7 @@ class ConfirmWindow(Window[Plan | None]):
         if not isinstance(refusal.error, Unreachable):
             self._passwords.clear(refusal.question)
         self._refused_logins += isinstance(refusal.error, PinRefused)
-        self._say(Mark.BAD, refusal_text(refusal, self._refused_logins))
+        self._say(Mark.BAD, capital(self._wording.text(refusal_text(refusal, self._refused_logins))))
 
     def action_fix(self) -> None:
         """Run the fix of a failed check, and check the plan again."""
@@ -607,7 +607,7 @@ class ConfirmWindow(Window[Plan | None]):
             try:
                 await work()
             except HsmctlError as error:
-                self._say(Mark.BAD, capital(error_text(error)))
+                self._say(Mark.BAD, capital(self._wording.text(error_text(error))))
             finally:
                 self._busy = False
 
@@ -644,7 +644,7 @@ def refusal_text(refusal: Refusal, refused_logins: int) -> str:
     if isinstance(refusal.error, PinRefused):
         tries = counted(refused_logins, "failed login")
         return f"The {prompt} was refused ({tries} here). CloudHSM locks a user after 5, other tokens maybe sooner."
-    return capital(error_text(refusal.error))
+    return error_text(refusal.error)
 
 
 def _verb_of(title: str) -> str:

@@ -6,14 +6,15 @@ command cannot be cancelled: if the window is closed or the time limit is over, 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.state.background_threads import start, wait_for
-from hsmctl.screens.state.form_wording import error_in_form
 from hsmctl.screens.state.typed_settings import shell_line
+from hsmctl.screens.state.window_wording import WindowWording
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList
@@ -33,13 +34,29 @@ from hsmctl.base.marks import Mark
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp
 
+    from hsmctl.base.command import Command
+
 FORM_SECONDS = 300.0
 """Time limit for the window, including the time to type a password. After it, the command continues in the background.
 """
 
 
-class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
-    """The window. It returns the result, the future result of a command that still runs, or None."""
+@dataclass(frozen=True, slots=True)
+class FormAdvice:
+    """How the form of a shell command shows advice, and follows it."""
+
+    wording: WindowWording
+    offered_settings: Callable[[Iterable[str]], Sequence[Command]]
+    """Returns the `config set` commands in some texts that `ask_settings` can do."""
+    ask_settings: Callable[[Sequence[Command]], Awaitable[bool]]
+    """Asks for their values, and returns whether any setting was made."""
+
+
+class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
+    """The window. It returns the result, the future result of a command that still runs, or None.
+
+    It returns an error only if that advises a field which the form lacks, so that it is opened again with the field.
+    """
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
@@ -52,6 +69,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         Binding("pagedown", "page(1)", "scroll the shell command down", show=False, priority=True),
         Binding("pageup", "page(-1)", "scroll the shell command up", show=False, priority=True),
         Binding("ctrl+j", "send", "run the command", show=False, priority=True),
+        Binding("ctrl+s", "settings", "make the advised settings", show=False),
     ]
 
     def __init__(
@@ -69,6 +87,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         refused: HsmctlError | None = None,
         allowed: Callable[[], Awaitable[bool]] | None = None,
         note: str = "",
+        advice: FormAdvice | None = None,
     ) -> None:
         """Prepare the form; the screen knows `filled`, `typed` are the first values, `layout` says what is asked.
 
@@ -85,6 +104,9 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._refused = refused
         self._allowed = allowed
         self._note = note
+        self._advice = advice
+        self._advised_settings: Sequence[Command] = ()
+        """The `config set` commands of the last error that ^s can do."""
         self._pending_answer: Future[FormAnswer] | None = None
         self._warned_of_discarding = False
         self._refused_texts: Mapping[str, str] | None = None
@@ -153,6 +175,15 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self.add_class(COVER, update=False)
             self.send()
 
+    @work(group="settings", exclusive=True, description="")
+    async def action_settings(self) -> None:
+        """Ask for the settings that the last error advises."""
+        if self._advice is None or not self._advised_settings or self.has_class(COVER):
+            return
+        if await self._advice.ask_settings(self._advised_settings):
+            self._advised_settings = ()
+            self._show_message(Mark.ATTENTION, "The settings are changed; ^j tries again")
+
     def action_page(self, by: int) -> None:
         """Scroll a shell command that would leave no room for the fields."""
         self._line.scroll_lines(by * (self._line.size.height - 1))
@@ -184,8 +215,11 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self.dismiss(self._pending_answer)
         except HsmctlError as error:
             cast("BaseApp[None]", self.app).key_queue.drop()
-            self._show_error(error)
-            self._fields.focus_missing()
+            if self._wording.missing_fields([error.hint]):
+                self.dismiss(error)
+            else:
+                self._show_error(error)
+                self._fields.focus_missing()
         finally:
             self._pending_answer = None
             self.remove_class(COVER, update=False)
@@ -225,8 +259,15 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
     def _send_form(self) -> None:
         self.action_send()
 
+    @property
+    def _wording(self) -> WindowWording:
+        wording = self._advice.wording if self._advice else WindowWording()
+        return replace(wording, fields=self._fields.form.fields, settings=self._advised_settings)
+
     def _show_error(self, error: HsmctlError) -> None:
-        self._show_message(Mark.BAD, error_in_form(error, self._fields.form))
+        if self._advice:
+            self._advised_settings = self._advice.offered_settings((str(error), error.hint))
+        self._show_message(Mark.BAD, self._wording.error_text(error))
         self._refused_texts = self._fields.texts
 
     def _show_message(self, mark: Mark, text: str) -> None:

@@ -9,7 +9,7 @@ from math import ceil
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.plan_wording import without_price_advice
+from hsmctl.screens.state.plan_wording import HSM_CHANGES, PlanWording
 from hsmctl.screens.state.step_counter import numbered_rows
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.detail import in_columns
@@ -27,7 +27,6 @@ from hsmctl.key.rules.change_steps import KeyAction
 _MARGIN = 13
 """Width of the names of effects."""
 _LONGEST_PINNED = 170
-_HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
 
 
 def heading(text: str) -> Spans:
@@ -161,20 +160,8 @@ def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iter
 
 
 def cost_lines(plan: Plan, width: int) -> Iterable[Spans]:
-    """Show what the plan means for the bill, also if the price is not known."""
-    return _fact("Cost", without_price_advice(plan.cost) or _unpriced_cost(plan), width, TextRole.STRONG)
-
-
-def _unpriced_cost(plan: Plan) -> str:
-    changes = [_HSM_CHANGES[step.action] for step in plan.steps if step.action in _HSM_CHANGES]
-    added = sum(changes)
-    if added > 0:
-        return f"{counted(added, 'more HSM')}, billed by the hour"
-    if added < 0:
-        return f"{counted(-added, 'HSM')} no longer billed"
-    if changes and changes[0] > 0:
-        return "1 more HSM, billed until the old one is deleted"
-    return ""
+    """Show what the plan means for the bill."""
+    return _fact("Cost", plan.cost, width, TextRole.STRONG)
 
 
 def warning_lines(warnings: Iterable[str], width: int) -> Iterator[Spans]:
@@ -201,7 +188,7 @@ def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
 
 def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
     counts = [len(cluster.hsms)]
-    for change, run in groupby(_HSM_CHANGES[step.action] for step in plan.steps if step.action in _HSM_CHANGES):
+    for change, run in groupby(HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES):
         counts.append(counts[-1] + change * len(list(run)))
     deleted_ids = {step.inputs.get("hsm") for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
     if len(counts) > 1 and plan.noun in ("cluster", "hsm"):
@@ -266,18 +253,19 @@ def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Span
     yield from _fact("Command", command, width, TextRole.ACCENT)
 
 
-def plan_lines(plan: Plan, width: int) -> Iterator[Spans]:
+def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
     """Show a whole plan."""
+    plan = wording.plan(plan)
     yield heading("Steps")
     rows = numbered_rows(plan)
     yield from step_lines(rows, number_labels(rows), width)
     yield ()
     yield from effect_lines(plan, width)
     yield from cost_lines(plan, width)
-    yield from warning_lines(dict.fromkeys(plan.warnings), width)
+    yield from warning_lines(plan.warnings, width)
     yield from permission_lines(plan, width)
     if checks := checks_of(plan):
-        yield from ((), heading("Checks"), *check_lines(checks, width))
+        yield from ((), heading("Checks"), *check_lines(map(wording.check, checks), width))
 
 
 def _check_mark(check: Precondition) -> Mark:

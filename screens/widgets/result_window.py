@@ -49,11 +49,14 @@ class ResultWindow(ReadingWindow):
         Binding("home", "page(-10000)", "to the top", show=False),
     ]
 
-    def __init__(self, title: str, lines: Sequence[Spans], subject: str | None = None) -> None:
-        """`subject` is an id, which `y` copies in the place of the text."""
+    def __init__(self, title: str, lines: Sequence[Spans], subject: str | None = None, *, document: str = "") -> None:
+        """Prepare the window. `subject` is an id, which `y` copies in the place of the text.
+
+        A `document`, such as a PEM, is copied and saved without the lines around it.
+        """
         super().__init__()
         self._lines = lines
-        self._text = "".join("".join(text for text, _ in line).rstrip() + "\n" for line in lines)
+        self._text = document or "".join("".join(text for text, _ in line).rstrip() + "\n" for line in lines)
         self._subject = subject
         self._frame = Frame(title, self._reading_keys)
         self._file_name = Input(suggested_name(title, self._text, datetime.now(UTC)), compact=True, disabled=True)
@@ -88,7 +91,7 @@ class ResultWindow(ReadingWindow):
 
     def action_copy_text(self) -> None:
         """Copy the text."""
-        copy_text(self.app, self._text, shown_as=counted(len(self._lines), "line"))
+        copy_text(self.app, self._text, shown_as=counted(self._text.count("\n"), "line"))
 
     def action_ask_name(self) -> None:
         """Show the name of the file."""

@@ -2,6 +2,8 @@
 
 import pytest
 from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
+from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.widgets.plan_text import plan_lines
 from support.hostile_labels import hostile
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import opened, staged
@@ -11,6 +13,7 @@ from hsmctl.app import forms
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
+from hsmctl.change.rules.plan import Precondition, Step
 
 
 def test_the_error_of_a_form_names_the_context():
@@ -72,3 +75,17 @@ async def test_the_error_of_a_stopped_change_names_the_context():
         operation = connection.operations.find(BEGUN)
         run = await stage.app.session.resume(operation, playbook_of(connection, "cluster"))
         assert run.error.hint == "hsmctl doctor --lab"
+
+
+async def test_a_toast_names_the_context():
+    async with opened() as stage:
+        stage.app.notify("run " + Command("doctor", cluster=None), markup=False)
+        await stage.sees("run hsmctl doctor --lab")
+
+
+def test_every_sentence_of_a_plan_names_the_context():
+    advice = "see " + Command("doctor", cluster=None)
+    check = Precondition(what="it is well", holds=False, why=advice)
+    plan = World().hsmctl().plan("hsm", "add", None, (Step(action="a", says=advice),), (check,), warnings=(advice,))
+    lines = plan_lines(plan, PlanWording(context=aws_context()), 200)
+    assert "".join(text for line in lines for text, _ in line).count("hsmctl doctor --context prod") == 3

@@ -224,7 +224,7 @@ async def _step(stage: Stage, title: str) -> None:
 
 @pytest.mark.parametrize(("width", "shown"), [(22, "3 of 10 ~24 min left"), (40, "3 of 10 done about 24 min left")])
 def test_the_count_of_steps_is_not_cut_for_the_estimate(width: int, shown: str) -> None:
-    line = "".join(text for text, _ in count_line(3, timedelta(minutes=24), width))
+    line = "".join(text for text, _ in count_line(3, 10, timedelta(minutes=24), width))
     assert " ".join(line.split()) == shown
 
 

@@ -223,7 +223,7 @@ def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(
     cli = CliListing(ClusterKeyListing().with_keys(listing.inventory.user, [reported]), 2)
     (row,) = key_rows(connection, three_hsms(), listing, check, cli).rows
     assert (listing.replica.name, row.status) == ("own", status)
-    words = " ".join(text for line in key_lines(row, 50, checked="", no_report="") for text, _ in line).split()
+    words = " ".join(text for line in key_lines(row, 50, str, checked="", no_report="") for text, _ in line).split()
     assert {"ops", "pay", "0x1c"} <= set(words)
 
 

@@ -9,9 +9,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, pkcs12
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.registry import layout_for
-from hsmctl.screens.state.form_wording import error_in_form
 from hsmctl.screens.state.key_actions import why_unfit_for
 from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyRow
+from hsmctl.screens.state.window_wording import WindowWording
 from hsmctl.screens.widgets.plan_text import check_lines
 from support.command_run import hsmctl
 from support.token import token_fake
@@ -280,14 +280,16 @@ def test_actions_fit_a_secret_key(attributes, fitting):
         ),
         ("key generate", "run cloudhsm-cli key list --label a", "run cloudhsm-cli key list --label a"),
         ("cluster up", ADD_CLIENT, 'add a client host: fill in "New client host"'),
-        ("cluster up", SET_PRICE, SET_PRICE),
+        ("cluster up", SET_PRICE, 'to see the amount: in the configuration file, set "Price per hour"'),
+        ("cluster up", "change it anyway: --break-glass REASON", "change it anyway: :arm REASON"),
+        ("key generate", "aws sso login --profile a", "aws sso login --profile a"),
         ("client add", "give --ca FILE, or " + SET_CUSTOMER_CA, 'fill in "CA certificate"'),
     ],
 )
 def test_a_message_names_the_field_in_the_place_of_an_option_or_a_setting(command, hint, shown):
     connection = World().hsmctl(replace(aws_context(), subnets=("subnet-1",)))
     form = settled(layout_for(Situation(form=forms.form(command.split()), connection=connection)), {})
-    assert error_in_form(UsageError("refused", "", hint), form) == f"refused · {shown}"
+    assert WindowWording(fields=form.fields).error_text(UsageError("refused", "", hint)) == f"refused · {shown}"
 
 
 def test_a_private_key_derives_with_the_public_key_of_a_peer():

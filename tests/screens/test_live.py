@@ -7,7 +7,9 @@ from dataclasses import replace
 import pytest
 from hsmctl.screens.frame.session_app import AWS_EVERY
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.running_change import RunningChange
 from support.command_run import hsmctl
+from support.net.probing_host import ProbingHost
 from support.screens.stage import NEVER, staged
 from support.state.remembered import keep, said
 from support.sync.applications import owned_key
@@ -16,7 +18,10 @@ from support.world_faults import FAULTS, KEY, SICK, USER, healthy
 from textual.events import AppBlur, AppFocus
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
@@ -51,6 +56,8 @@ PASS = re.compile(r"^ +✓ [A-Z]{2}[A-Z ]+  ", re.MULTILINE)
 
 def world_with_key():
     world = healthy()
+    world.prober = ProbingHost()
+    world.prober.answer = ProbeAnswer.OPEN_TLS_SERVER
     cluster = world.plane.held[CLUSTER]
     world.plane.held[CLUSTER] = replace(cluster, subnets={hsm.zone: hsm.subnet_id for hsm in cluster.hsms})
     key = owned_key(1, KEY, USER, attributes={"encrypt": True, "never-extractable": True, "sensitive": True})
@@ -59,15 +66,31 @@ def world_with_key():
     return world
 
 
-def ordinary(world):
-    return replace(world.context, kind=ContextKind.AWS)
+def ordinary(world, folder=None):
+    """Return the context of a real cluster. With a folder, its password is stored there; otherwise it is typed."""
+    context = replace(world.context, kind=ContextKind.AWS)
+    if folder is None:
+        return context
+    path = folder / "password"
+    path.touch(0o600)
+    path.write_text("correct horse")
+    return replace(context, password=Source(SourceKind.FILE, (str(path),)))
+
+
+async def trigger_check(stage, key):
+    """Press the key; without one, let the refresh come."""
+    if key:
+        await stage.press(key)
+    else:
+        stage.app.refresh_unasked()
+    await stage.settle()
 
 
 @asynccontextmanager
-async def open_after_a_pass(world, folder, size=(80, 24)):
-    connection = world.hsmctl(ordinary(world), folder=folder)
+async def open_after_a_pass(world, folder, size=(80, 24), key="c"):
+    connection = world.hsmctl(ordinary(world, folder), folder=folder)
     async with staged(connection, size, start_on="overview", every=NEVER) as stage:
-        await stage.press("c")
+        await trigger_check(stage, key)
         await stage.sees("✓ HEALTHY")
         await stage.settle()
         stage.app.look()  # notices the tests of the check, which would have the next refresh read everything
@@ -88,13 +111,13 @@ def inject(fault, world, connection):
     object.__setattr__(connection.context.clients[0], "source", world.source)
 
 
-def status_in_a_shell(fault):
+def status_in_a_shell(fault, folder):
     """Return what `status --all` prints after the same history. It begins with the sign of its level."""
     world = world_with_key()
-    hsmctl(world, "status", "--all", context=ordinary(world))
+    hsmctl(world, "status", "--all", context=ordinary(world, folder))
     world.clock.sleep(100)
     FAULTS[fault](world)
-    answer = hsmctl(world, "status", "--all", context=ordinary(world))
+    answer = hsmctl(world, "status", "--all", context=ordinary(world, folder))
     return " ".join((answer.out + answer.err).split())
 
 
@@ -132,16 +155,12 @@ def assert_f_is_printed(stage, printed):
 )
 @pytest.mark.parametrize("fault", DISTINCT_FAULTS)
 async def test_the_open_ui_follows_every_fault(fault, trigger, every_tab, tmp_path):
-    printed = status_in_a_shell(fault)
+    printed = status_in_a_shell(fault, tmp_path)
     world = world_with_key()
-    async with open_after_a_pass(world, tmp_path) as stage:
+    async with open_after_a_pass(world, tmp_path, key=trigger) as stage:
         world.clock.sleep(100)
         inject(fault, world, stage.app.session.connection)
-        if trigger:
-            await stage.press(trigger)
-        else:
-            stage.app.refresh_unasked()
-        await stage.settle()
+        await trigger_check(stage, trigger)
         header = stage.text.splitlines()[0]
         assert re.search(rf"{re.escape(printed[0])} (\d+|no) problem", header), stage.text + printed
         tabs = {"overview"}
@@ -196,8 +215,51 @@ async def test_metrics_are_read_less_often_without_the_focus(tmp_path):
         await stage.sees(f"× {SICK}")
 
 
-async def read_session(world):
-    session = ContextSession(world.hsmctl(ordinary(world)), lambda _: None)
+async def test_c_checks_keys_and_hosts_in_every_tab(tmp_path):
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path) as stage:
+        for noun in (*ALL_TABS, "timeline"):
+            await visit(stage, noun)
+            world.clock.sleep(1)
+            pressed_at = world.clock.now()
+            await trigger_check(stage, "c")
+            assert stage.app.session.fleet.checks[CLUSTER].ended >= pressed_at, noun
+
+
+@pytest.mark.parametrize("noun", ["net", "clients"])
+async def test_a_test_of_the_hosts_asks_for_no_password_and_claims_no_keys(noun, tmp_path):
+    world = world_with_key()
+    async with staged(world.hsmctl(ordinary(world), folder=tmp_path), every=NEVER) as stage:
+        await visit(stage, noun)
+        await trigger_check(stage, "c")
+        assert world.consoles.cluster.attempts == []
+        assert "? keys not checked" in stage.text
+
+
+async def test_a_sync_check_alone_does_not_give_no_problems(tmp_path):
+    world = world_with_key()
+    async with staged(world.hsmctl(ordinary(world), folder=tmp_path), every=NEVER) as stage:
+        await stage.enter("check --via login")
+        await stage.sees("? hosts not checked")
+        await stage.press("c")
+        await stage.sees("✓ no problems")
+
+
+async def test_a_host_with_another_ca_is_one_problem_and_its_cell_follows_an_unhealthy_hsm(tmp_path):
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path, (120, 40)) as stage:
+        world.clock.sleep(100)
+        FAULTS["client-ca"](world)
+        await trigger_check(stage, "c")
+        assert [problem.cause for problem in stage.app.sessions.problems] == [Cause.CLIENT_SETUP]
+        world.estate.sick.add(SICK)
+        await visit(stage, "net")
+        await trigger_check(stage, "c")
+        await stage.sees_line("app1", "× unhealthy")
+
+
+async def read_session(world, context=None):
+    session = ContextSession(world.hsmctl(context or ordinary(world)), lambda _: None)
     await session.look()
     await session.refresh_status()
     return session
@@ -240,4 +302,51 @@ async def test_when_a_check_is_repeated_unasked(obstacle):
         await session.check_everything(cluster)
     session.has_focus = obstacle != "no focus"
     world.clock.sleep(60 if obstacle == "too soon" else 4 * AWS_EVERY)
-    assert session.due_repeats() == ([] if obstacle else [cluster])
+    assert session.due_unasked(None) == ([] if obstacle else [cluster])
+
+
+TYPED = Source(SourceKind.PROMPT)
+KEYRING = Source(SourceKind.KEYRING, ("hsm", USER))
+COMMAND = Source(SourceKind.COMMAND, ("pass",))
+NEEDS_A_KEY = {
+    "protected": {"protect": True},
+    "no host": {"clients": ()},
+    "typed password": {"password": TYPED},
+    "further user without a password": {"crypto_users": ("batch",)},
+    "token without a PIN": {"tokens": (TokenEntry(name="spare", module="/lib/p11.so"),)},
+    "keyring": {"password": KEYRING},
+    "command of a further user": {"passwords": {"batch": COMMAND}},
+    "command of a token": {"tokens": (TokenEntry(name="spare", module="/lib/p11.so", password=COMMAND),)},
+}
+
+
+@pytest.mark.parametrize("settings", NEEDS_A_KEY.values(), ids=NEEDS_A_KEY)
+async def test_these_settings_allow_no_first_check_without_a_key(settings, tmp_path):
+    world = world_with_key()
+    session = await read_session(world, replace(ordinary(world, tmp_path), **settings))
+    assert session.due_unasked(session.fleet.cluster(CLUSTER)) == []
+
+
+async def test_only_the_shown_cluster_gets_a_first_check_and_a_refused_password_is_tried_once(tmp_path):
+    world = world_with_key()
+    FAULTS["user-password"](world)
+    session = await read_session(world, ordinary(world, tmp_path))
+    cluster = session.fleet.cluster(CLUSTER)
+    assert session.due_unasked(None) == []
+    assert session.due_unasked(cluster) == [cluster]
+    await session.check_everything(cluster)
+    world.clock.sleep(3600)
+    assert session.due_unasked(cluster) == []
+    assert world.consoles.cluster.attempts == [USER]
+
+
+async def test_a_first_check_is_not_begun_twice_or_during_a_change(tmp_path):
+    world = world_with_key()
+    session = await read_session(world, ordinary(world, tmp_path))
+    cluster = session.fleet.cluster(CLUSTER)
+    new_cluster = RunningChange(plan=session.connection.plan("cluster up", "", None, ()), began=world.clock.now())
+    session.fleet = session.fleet._replace(runs=(new_cluster,))
+    assert session.due_unasked(cluster) == []
+    session.fleet = session.fleet._replace(runs=())
+    await session.check_everything(cluster)
+    assert session.due_unasked(cluster) == []

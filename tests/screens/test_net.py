@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from support.net.connectivity import row, scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
+from support.net.probing_host import ProbingHost
 from support.screens.stage import NEVER, staged
 from support.world import World, lab_context
 from support.world_faults import FAULTS, healthy
 
-from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.connection import Connection
-from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
+from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.explain import load
 from hsmctl.net.rules.endpoint import Client
 
@@ -160,20 +159,6 @@ async def test_without_a_client_host_there_is_nobody_to_probe_from() -> None:
     async with staged(connection) as stage:
         await stage.press("n", "c")
         await stage.sees("has no client host")
-
-
-class ProbingHost:
-    """A client host whose connections to the HSMs all end in one way; without an answer it cannot be reached."""
-
-    answer: ProbeAnswer | None = ProbeAnswer.TIMED_OUT
-
-    def connect(self, name, deadline, **_):
-        if self.answer is None:
-            raise Unreachable(name, "no answer", "")
-        return SimpleNamespace(close=lambda: None)
-
-    def probe(self, host, target, deadline):
-        return ProbeResult(target=target, answer=self.answer)
 
 
 @pytest.mark.parametrize("is_blocked_in_aws", [True, False])

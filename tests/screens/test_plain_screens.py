@@ -1,6 +1,9 @@
 """Clusters, panels at full size, the groups of actions, pickers, and operations that are running."""
 
+import os
 from dataclasses import replace
+from threading import Event
+from types import SimpleNamespace
 
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.picks import with_picks
@@ -10,10 +13,12 @@ from hsmctl.screens.state.action_groups import OF_THE_ROW
 from hsmctl.screens.state.command import ArgumentKind
 from hsmctl.screens.state.running_change import of_journal
 from support.screens.operation_world import with_operation
-from support.screens.stage import opened, staged
-from support.world import HSMS, NOW, ZONES, World, three_hsms
+from support.screens.stage import NEVER, PATIENCE, opened, staged
+from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, three_hsms
 
 from hsmctl.app import forms
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.plan import Step
 
 
 async def test_clusters_has_the_panels_of_the_overview_and_z_enlarges_each():
@@ -66,3 +71,49 @@ async def test_an_operation_that_was_resumed_is_no_longer_called_interrupted(tmp
         run = replace(of_journal(connection.operations.current()[0], NOW), step_began=NOW)
         session._set_fleet(session.fleet._replace(runs=(run,)))
         await stage.misses("interrupted")
+
+
+async def assert_running_in_every_view(stage):
+    await stage.app.session.look()
+    await stage.app.session.refresh_status(afresh=True)
+    await stage.app.session.read_unfinished()
+    for noun in ("overview", "attention", "operation"):
+        stage.app.go(noun, stage.app.session.fleet.cluster(CLUSTER))
+        await stage.shows(noun)
+        await stage.sees("● Add 1 HSM", "step 1 of")
+        assert "interrupted" not in stage.text.lower(), stage.text
+    await stage.sees("● RUNNING")
+
+
+async def test_an_operation_that_runs_here_is_not_called_interrupted(tmp_path):
+    connection = World().hsmctl(aws_context(), folder=tmp_path)
+    plan = connection.plan("hsm", "add 1 HSM", three_hsms(), (Step(action="wait", says="wait"),))
+    has_begun = Event()
+    may_end = Event()
+
+    def wait(*_):
+        has_begun.set()
+        may_end.wait(PATIENCE)
+        yield from ()
+        return {}
+
+    async with staged(connection, (120, 40), every=NEVER) as stage:
+        change = stage.app.run_worker(stage.app.session.apply(plan, Playbook(runners={"wait": Runner(run=wait)})))
+        try:
+            await stage.until(has_begun.is_set, "the step")
+            await assert_running_in_every_view(stage)
+        finally:
+            may_end.set()
+        assert (await change.wait()).error is None
+
+
+async def test_an_operation_that_another_process_resumes_is_not_called_interrupted(tmp_path):
+    connection = with_operation(World(), CLUSTER).hsmctl(aws_context(), folder=tmp_path)
+    locks = SimpleNamespace(holder=lambda _: None, holder_elsewhere=lambda _: "")
+    connection.locks = locks
+    async with staged(connection, (120, 40), every=NEVER) as stage:
+        await stage.sees("interrupted")
+        locks.holder = lambda _: os.getpid() + 1
+        stage.app.refresh_unasked()
+        await stage.misses("interrupted")
+        await assert_running_in_every_view(stage)

@@ -93,7 +93,8 @@ def test_a_missing_host_leads_to_its_field_or_else_to_its_key():
     [
         ("cluster up", {"--admit": Blank("GROUP")}, 'press esc and fill in "Allow from"'),
         ("cluster up", {"--admit": ("sg-1", "sg-2")}, 'press esc and fill in "Allow from" with sg-1 sg-2'),
-        ("cluster up", {"--hsms": "3"}, "press esc and repeat the command with --hsms 3"),
+        ("cluster up", {"--hsms": "3"}, 'press esc and fill in "HSMs" with 3'),
+        ("cluster up", {"--confirm": "copy"}, "press esc and type :cluster up copy"),
         ("cluster up", {"--switch-client": "spare"}, "waive it with a reason"),
         ("cluster activate", {"--admit": "sg-1"}, "hsmctl cluster up copy --admit sg-1"),
     ],
@@ -101,7 +102,8 @@ def test_a_missing_host_leads_to_its_field_or_else_to_its_key():
 def test_advice_to_repeat_the_command_keeps_what_was_typed(verb, options, shown):
     fix = Command("cluster up", "copy", cluster=None, options=options, repeats=True)
     field = Field(name="admit", label="Allow from", spellings=("--admit",))
-    wording = replace(WORDING, verb=verb, form_fields=[field])
+    left_out = Field(name="hsms", label="HSMs", spellings=("--hsms",), rare=True)
+    wording = replace(WORDING, verb=verb, form_fields=[field], options=[field, left_out])
     assert wording.check(Precondition(what="", holds=False, fix=fix, waiver="--switch-client")).fix == shown
 
 
@@ -114,5 +116,5 @@ async def test_the_fix_of_a_restore_is_not_an_empty_new_cluster(tmp_path):
     async with staged(World().hsmctl(folder=tmp_path)) as stage:
         screen = stage.app.screen
         cover_and_run(screen, lambda window: confirm_and_apply(screen, window, lambda: plan, verb="cluster up"))
-        await stage.sees("repeat the command with --admit GROUP")
+        await stage.sees('press esc and fill in "Allow from"')
         assert "f  New cluster" not in stage.text

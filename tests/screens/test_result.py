@@ -8,19 +8,25 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from hsmctl.screens.frame.command_form import show_answer
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.widgets.answer_text import answer_lines
 from hsmctl.screens.widgets.glyph import TextRole
 from hsmctl.screens.widgets.operation_strip import strip_lines
 from hsmctl.screens.widgets.result_window import ResultWindow, suggested_name
 from support.screens.operation_world import with_operation
 from support.screens.stage import opened
-from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
+from support.world import ACCOUNT, CLUSTER, NOW, REGION, World, aes
 from textual.widgets import Input
 
 from hsmctl.app import forms
+from hsmctl.app.form_fields import FormAnswer
+from hsmctl.app.key_results import key_result
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.key.commands.data_key import DataKeyFiles
+from hsmctl.key.commands.file_output import KeyWritten
 
 PEM = f"-----BEGIN PUBLIC KEY-----\n{'A' * 200}\n-----END PUBLIC KEY-----\n"
 
@@ -86,3 +92,40 @@ def test_no_result_holds_a_plain_data_key() -> None:
     values = {"key": ["db-kek-000"], "file": ["dump.key"], "plaintext": ["-"]}
     with pytest.raises(UsageError, match="standard"):
         forms.fill(World().hsmctl(), forms.form(("key", "data-key", "decrypt")), values)
+
+
+def laid_out(summary) -> list[str]:
+    lines = answer_lines(FormAnswer(summary=summary), 74)
+    return ["".join(text for text, _ in line).rstrip() for line in lines]
+
+
+def test_lint_is_advice_in_words() -> None:
+    world = World(keys=(aes("export-1", extractable=True), aes("export-2", extractable=True)))
+    lines = laid_out(forms.fill(world.hsmctl(), forms.form(("key", "lint")), {}).summary)
+    assert lines[0] == "▲ Advice on 2 keys"
+    assert "▲ Each of 2 keys is extractable" in lines
+    assert "KY-" not in "".join(lines)
+
+
+def test_the_inventory_is_a_table_with_numbers_on_the_right() -> None:
+    world = World(keys=(aes("export-1", extractable=True), aes("data")))
+    lines = laid_out(forms.fill(world.hsmctl(), forms.form(("key", "inventory")), {}).summary)
+    assert lines[-2] == "  Type      Class        Objects   Extractable"
+    assert lines[-1] == "  AES-256   secret key         2             1"
+
+
+def test_a_plain_data_key_comes_with_a_warning() -> None:
+    files = DataKeyFiles(key="kek", bits=256, encrypted="/data/dump.key", plaintext="/run/key")
+    lines = laid_out(key_result("generate", files))
+    assert lines[0] == "✓ Created a 256-bit data key"
+    assert lines[-1] == "▲ Delete the plain key after use."
+
+
+async def test_a_pem_is_shown_below_its_facts_and_copied_alone() -> None:
+    written = KeyWritten(key="web", format="pem", written_to="", bytes=len(PEM), text=PEM)
+    async with opened() as stage:
+        answer = FormAnswer(summary=key_result("export", written))
+        show_answer(stage.app.current_screen, forms.form(("key", "export")), answer)
+        await stage.sees("Format", "-----BEGIN PUBLIC KEY-----")
+        await stage.pilot.press("y")
+        assert stage.app.clipboard == PEM

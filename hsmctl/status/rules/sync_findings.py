@@ -19,6 +19,7 @@ from hsmctl.state.rules.observation import Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, Standing
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.host_findings import follows_from_hosts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -250,6 +251,8 @@ def _has_own_problem(gap: CoverageFinding, facts: Facts, troubled_clients: set[s
     if gap.kind is EvidenceKind.HSM:
         return facts.is_unhealthy(gap.name)
     if gap.kind is EvidenceKind.CONNECTION and gap.name in troubled_clients:
+        return True
+    if follows_from_hosts(_of_finding(gap), facts, troubled_clients):
         return True
     if not isinstance(facts.coverage, Ok):
         return False

@@ -26,6 +26,7 @@ from textual.widgets import Button, Input, Select, Static
 from hsmctl.app.setup.dialog import Answers
 from hsmctl.aws.partition import known_regions
 from hsmctl.base.aws_profiles import AwsProfile, described_profiles
+from hsmctl.base.command import ShellContext, in_context
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
@@ -248,6 +249,7 @@ class _Start(NamedTuple):
 
 _KEPT = "kept"
 _HEALTHY = "healthy"
+_IN_LAB = ShellContext(options={"--lab": True})
 _EMPTY = "empty"
 _STARTS = {
     _KEPT: _Start("The lab as you left it", "This machine has a lab already. Its keys and faults stay."),
@@ -311,8 +313,10 @@ class LabPanel(Panel):
         _show_lines(self._messages, [starting])
         try:
             async for messages in stream(partial(self._steps, self._scenario.value)):
-                _show_lines(self._messages, [starting, ((f"  {messages[-1].lstrip(' 0123456789')}", TextRole.MUTED),)])
+                message = in_context(messages[-1], _IN_LAB).lstrip(" 0123456789")
+                _show_lines(self._messages, [starting, ((f"  {message}", TextRole.MUTED),)])
         except HsmctlError as error:
+            error.hint = in_context(error.hint, _IN_LAB)
             _show_lines(self._messages, _error_lines(error))
             self._button.disabled = False
         else:

@@ -158,7 +158,6 @@ class InitializationScreen(BaseScreen):
     def on_mount(self) -> None:
         """Show the steps; their progress is being read."""
         super().on_mount()
-        self.steps.show(tuple(Stage))
         self._draw()
 
     def update_data(self, fleet: FleetState) -> None:
@@ -298,10 +297,13 @@ class InitializationScreen(BaseScreen):
                     self._last_progress = progress
             except HsmctlError as error:
                 self._error = error
-            is_reading_other_step = self.steps.current not in (None, previous_stage or Stage.MORE_HSMS)
-            if self._progress.current is not previous_stage and not is_reading_other_step:
-                self.steps.select(self._progress.current or Stage.MORE_HSMS)
+            stages = self._progress.stages
+            is_reading_other_step = self.steps.current in stages and self.steps.current is not (
+                previous_stage or stages[-1]
+            )
             self._draw()
+            if self._progress.current is not previous_stage and not is_reading_other_step:
+                self.steps.select(self._progress.current or stages[-1])
         self._open_if_finished()
 
     @property
@@ -357,11 +359,12 @@ class InitializationScreen(BaseScreen):
         if self.session.lab:
             time_left = timedelta()
         done = sum(mark is not Mark.UNPROVEN for mark in progress.passed.values())
-        self._count.draw(lambda room: [count_line(done, time_left, room.width)])
-        self._bar.update(progress=len(progress.passed))
+        self._count.draw(lambda room: [count_line(done, len(progress.stages), time_left, room.width)])
+        self._bar.update(total=len(progress.stages), progress=len(progress.passed))
         self._exposure.display = progress.sources is not None
         self._exposure.draw(lambda room: exposure_lines(progress, room.width))
         self.verdict.draw(lambda room: verdict_lines(*self._verdict(), room.width))
+        self.steps.show(progress.stages)
         self.steps.redraw()
         self._show_selected_detail()
         self.update_header()
@@ -372,6 +375,7 @@ class InitializationScreen(BaseScreen):
         status = progress.status
         cluster = progress.cluster
         unfinished = progress.open_operation
+        number = progress.number_of(progress.current or progress.stages[-1])
         if run and run.running:
             if run.number:
                 says = run.plan.steps[run.number - 1].says
@@ -386,7 +390,7 @@ class InitializationScreen(BaseScreen):
         if run and run.error:
             return Mark.BAD, "stopped", ". ".join(filter(None, (risk, error_text(run.error))))
         if unfinished and not progress.interrupted:
-            return Mark.PENDING, "running", f"Another process is at step {progress.current}"
+            return Mark.PENDING, "running", f"Another process is at step {number}"
         if status and status.critical:
             return Mark.BAD, "unsafe", capital(status.critical)
         if risk:
@@ -395,7 +399,7 @@ class InitializationScreen(BaseScreen):
             return (
                 Mark.ATTENTION,
                 "unfinished",
-                unfinished.error or f"Left at step {progress.current}; enter resumes it",
+                unfinished.error or f"Left at step {number}; enter resumes it",
             )
         if progress.interrupted:
             return (Mark.ATTENTION, "unfinished", f"{progress.interrupted[0].plan.title}; enter resumes it")
@@ -409,7 +413,7 @@ class InitializationScreen(BaseScreen):
         return (
             Mark.ATTENTION,
             "unfinished",
-            f"{state}; next is step {progress.current}, {progress.current.title}",
+            f"{state}; next is step {number}, {progress.current.title}",
         )
 
     def _sign(self, stage: Stage) -> Span:
@@ -425,10 +429,10 @@ class InitializationScreen(BaseScreen):
     def _in_list(self, stage: Stage) -> Sequence[Spans]:
         progress = self._progress
         role = TextRole.STRONG if stage is progress.current else TextRole.PLAIN
-        stroke = " │" if stage < len(Stage) else "  "
+        stroke = " │" if stage is not progress.stages[-1] else "  "
         stroke_role = TextRole.GOOD if stage in progress.passed else TextRole.LINE
         line = stroke, stroke_role
-        title = SPACE, self._sign(stage), (f" {stage:>2} {stage.title}", role)
+        title = SPACE, self._sign(stage), (f" {progress.number_of(stage):>2} {stage.title}", role)
         return title, (line, (f"    {summary(stage, progress)}", TextRole.MUTED)), (line,)
 
     def _in_full(self, stage: Stage, width: int) -> list[Spans]:
@@ -443,7 +447,7 @@ class InitializationScreen(BaseScreen):
     def _detail(self, room: Size) -> list[Spans]:
         stage = self.steps.current
         if stage:
-            self._step_panel.entitle(f"Step {stage}: {stage.title}")
+            self._step_panel.entitle(f"Step {self._progress.number_of(stage)}: {stage.title}")
             self._next_keys.show(self._next_key_lines(stage))
             lines = self._in_full(stage, room.width)
         else:

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
-from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
@@ -17,7 +16,6 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import every_variant
-from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect
@@ -93,6 +91,12 @@ TEXTS: Mapping[Stage, StepText] = {
         ("add",),
     ),
 }
+_IN_A_RESTORE = {
+    Stage.CLUSTER: "Create the cluster from the backup. It keeps the CA and the mode of the original.",
+    Stage.FIRST_HSM: "Create an HSM. It gets the users and keys of the backup.",
+    Stage.CLIENT: "Write the HSM's address and the CA's certificate to the client host.",
+}
+"""What steps do instead if the cluster comes from a backup."""
 
 
 def summary(stage: Stage, progress: ClusterProgress) -> str:
@@ -144,20 +148,23 @@ def summary(stage: Stage, progress: ClusterProgress) -> str:
 
 def step_lines(stage: Stage, progress: ClusterProgress, context: Context, width: int) -> Iterator[Spans]:
     """Show what a step does, what was found, and its part of the plan."""
-    yield from wrap_spans((SPACE, (TEXTS[stage].does, TextRole.PLAIN)), width)
+    does = TEXTS[stage].does
+    if progress.is_restore:
+        does = _IN_A_RESTORE.get(stage, does)
+    yield from wrap_spans((SPACE, (does, TextRole.PLAIN)), width)
     for title, lines in (*_sections(stage, progress, context, width), ("Plan", _plan(stage, progress, width))):
         if shown := list(lines):
             yield from ((), heading(title), *shown)
 
 
-def count_line(done: int, time_left: timedelta | None, width: int) -> Spans:
+def count_line(done: int, total: int, time_left: timedelta | None, width: int) -> Spans:
     """Show how many steps are done and how long the others usually take, in fewer words where there is no room."""
-    count = f" {done} of {len(Stage)} done"
+    count = f" {done} of {total} done"
     estimate = ""
     if time_left:
         estimate = f"about {lasting(time_left)} left "
         if len(count) + len(estimate) >= width:
-            count = f" {done} of {len(Stage)}"
+            count = f" {done} of {total}"
             estimate = f"~{lasting(time_left)} left "
     return apart(((count, TextRole.PLAIN),), ((estimate, TextRole.MUTED),), width)
 
@@ -212,7 +219,7 @@ def _sections(
 
 
 def _context_lines(context: Context, width: int) -> Iterator[Spans]:
-    """Show what the context supplies, what the form asks for, and what must be added to the configuration first."""
+    """Show what the context supplies, what is asked for before the form, and what the form asks for."""
     lab = context.conveniences.own_secrets
     user = ", ".join(
         dict.fromkeys(variant.user for variant in every_variant(context) if variant.user and variant.password)
@@ -221,11 +228,7 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
     client_host = ""
     if context.clients:
         client_host = context.clients[0].name
-    needed = (
-        ("Changes", changes, _WRITABLE),
-        ("Client host", client_host, ADD_CLIENT),
-        ("Crypto user", user, ADD_CRYPTO_USER),
-    )
+    needed = {"Changes": changes, "Client host": client_host, "Crypto user": user}
     your_ca = "the lab's own" if lab else ""
     roots = ""
     if context.hardware_roots:
@@ -236,19 +239,10 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
         "Root CAs": roots,
         "Passwords": _passwords_text(context),
     }
-    for name, value, fix in needed:
-        text = value or for_shell("Next: " + fix, context)
-        mark = Mark.REPORTED if value else Mark.BAD
-        yield from _check_lines(sign(mark), name, text, width)
-    for name, value in optional.items():
-        if value:
-            bullet = sign(Mark.REPORTED)
-        else:
-            bullet = TO_DO
-        yield from _check_lines(bullet, name, value or "chosen in the form", width)
-
-
-_WRITABLE = "use a context that is not read_only"
+    for settings, if_missing in ((needed, "set up when you begin"), (optional, "chosen in the form")):
+        for name, value in settings.items():
+            bullet = sign(Mark.REPORTED) if value else TO_DO
+            yield from _check_lines(bullet, name, value or if_missing, width)
 
 
 def _check_lines(mark: Span, name: str, value: str, width: int) -> Iterator[Spans]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
@@ -48,8 +48,11 @@ def lint_fix(violation: Violation) -> tuple[str, str]:
     return _FIXES[rule][0].format(use=use), _FIXES[rule][1].format(key=key, use=use)
 
 
-def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[Spans]:
-    """Show a row in full. `checked` is the age of the check; `no_report` says why owners are not known."""
+def key_lines(row: KeyRow, width: int, runnable: Callable[[str], str], *, checked: str, no_report: str) -> list[Spans]:
+    """Show a row in full. `runnable` gives the commands in a text their context.
+
+    `checked` is the age of the check; `no_report` says why owners are not known.
+    """
     key = row.key
     report = row.reports[0]
     sync = row.sync
@@ -64,7 +67,7 @@ def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[
         fix, _ = lint_fix(violation)
         says = f"{capital(violation.rule.why)}."
         if not fix:
-            says += " Next: " + violation.fix
+            says += " Next: " + runnable(violation.fix)
         if index > 0 or sync.differs:
             fix = ""  # the key runs only the first fix
         title = f"This key {violation.saw}"
@@ -80,11 +83,16 @@ def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[
     if report:
         lines += section("Access", _access(report), width)
     elif no_report:
-        lines += [heading("Access"), *muted_lines(no_report, width), ()]
+        lines += [heading("Access"), *muted_lines(runnable(no_report), width), ()]
     if key.identity.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE):
         lines += section("Protection", _protection(key), width)
     if sync.says and not sync.differs:
-        lines += [heading("Sync"), *note_lines(sign(sync.mark), sync.says, width), *muted_lines(source, width, 3), ()]
+        lines += [
+            heading("Sync"),
+            *note_lines(sign(sync.mark), runnable(sync.says), width),
+            *muted_lines(source, width, 3),
+            (),
+        ]
     materials = [half.material for half in reversed(row.halves) if half.material]
     if materials:
         material = next((material for material in materials if material.kind is MaterialKind.PUBLIC), materials[0])

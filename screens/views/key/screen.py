@@ -753,4 +753,4 @@ class KeyScreen(ClusterOrTokenScreen):
         checked = ""
         if at:
             checked = f"{clock_time(self.session.connection.clock.now(), at)} UTC"
-        return key_lines(row, room.width, checked=checked, no_report=no_report)
+        return key_lines(row, room.width, self.runnable, checked=checked, no_report=no_report)

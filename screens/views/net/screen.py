@@ -23,6 +23,8 @@ from hsmctl.screens.state.read_network import checked_client, read_paths
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.state.signs import (
     client_subject,
+    deciding_problem,
+    hsm_health_subject,
     hsm_subject,
     sign_of,
 )
@@ -93,12 +95,12 @@ def client_columns(
         ),
         TableColumn(heading=("CONNECTS THROUGH",), text=_link, role=TextRole.MUTED, width=_LINK),
         *ports,
-        *(_zone(reachability, zone, hsms, chosen_hsm, pitch) for zone, hsms in groups),
+        *(_zone(reachability, known, zone, hsms, chosen_hsm, pitch) for zone, hsms in groups),
     )
 
 
 def _zone(
-    reachability: Reachability, zone: str, hsms: Sequence[str], chosen_hsm: str, pitch: int
+    reachability: Reachability, known: KnownProblems, zone: str, hsms: Sequence[str], chosen_hsm: str, pitch: int
 ) -> TableColumn[ClientPaths]:
     """Return the column for the HSMs of one zone."""
     width = pitch * len(hsms)
@@ -112,7 +114,8 @@ def _zone(
         return " ".join(_search_text(reachability, paths.pairs[hsm]) for hsm in hsms if hsm in paths.pairs)
 
     def draw(paths: ClientPaths) -> Spans:
-        return tuple(span for hsm in hsms for span in _cell(reachability, paths.pairs.get(hsm), chosen_hsm, pitch))
+        cells = (_cell(reachability, known, paths.pairs.get(hsm), chosen_hsm, pitch) for hsm in hsms)
+        return tuple(span for cell in cells for span in cell)
 
     def saved(paths: ClientPaths) -> dict[str, str]:
         return {hsm: str(paths.pairs[hsm].verdict) for hsm in hsms if hsm in paths.pairs}
@@ -126,17 +129,24 @@ def _search_text(reachability: Reachability, pair: PairResult) -> str:
     return f"{reachability.word(pair)} {code}"
 
 
-def _cell(reachability: Reachability, pair: PairResult | None, chosen_hsm: str, pitch: int) -> Iterator[Span]:
-    """Draw the result of a path; an arrow marks the chosen HSM."""
+def _cell(
+    reachability: Reachability, known: KnownProblems, pair: PairResult | None, chosen_hsm: str, pitch: int
+) -> Iterator[Span]:
+    """Draw the result of a path, or the problem of the HSM at the end of an open one. An arrow marks the chosen HSM."""
     if pair is None:
         return fit_spans((), pitch)
     mark = reachability.mark(pair)
+    result = reachability.word(pair)
+    problem = deciding_problem(hsm_health_subject(pair.hsm), known, mark)
+    if problem and mark.tone is Tone.GOOD:
+        mark = problem.mark
+        result = problem.brief
     arrow = ""
     if pitch > 1:
         arrow = "›" if pair.hsm == chosen_hsm else " "
     word = ""
     if pitch >= _NAMED:
-        word = f" {reachability.word(pair)}"
+        word = f" {result}"
     word_role = TextRole.MUTED if mark.tone is Tone.GOOD else role(mark)
     return fit_spans(((arrow, TextRole.ACCENT), sign(mark), (word, word_role)), pitch)
 
@@ -385,9 +395,9 @@ class NetScreen(ClusterBaseScreen):
             self.read()
 
     def action_probe(self) -> None:
-        """Read the network and the status again, and try to reach the HSMs from every client host."""
+        """Read the network again, check the cluster, and try to reach the HSMs from every client host."""
         self.read()
-        self.hsmctl_app.look(afresh=True)
+        self.hsmctl_app.check_without_prompt(self.cluster)
         if any(entry.remote for entry in self.session.connection.context_of(self.cluster).clients):
             self.probe()
         else:

@@ -15,7 +15,7 @@ from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ALARMS, FILTER, OPEN, SESSIONS, SINCE, UNTIL
+from hsmctl.screens.state.command_list import ALARMS, CHECK, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.hints import error_text
@@ -198,7 +198,7 @@ class TimelineScreen(ClusterBaseScreen):
     """The timeline of one cluster."""
 
     split = ""
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_TIMELINE_COMMANDS)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_TIMELINE_COMMANDS, CHECK)
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SESSIONS, ALARMS, SINCE, FILTER)
     own: OwnData[Timeline]

@@ -1,0 +1,63 @@
+"""Ask for the settings that a plan or an error advises, on top of its window."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from hsmctl.screens.forms.advised_settings import set_advised, settings_form
+from hsmctl.screens.state.saved_settings import is_saved, save_settings, use_until_quit
+from hsmctl.screens.state.setting_advice import offered_settings
+from hsmctl.screens.widgets.form_window import FormWindow
+
+from hsmctl.app.form_fields import FieldValues, FormAnswer
+from hsmctl.base.errors import HsmctlError
+
+if TYPE_CHECKING:
+    from hsmctl.screens.frame.session_app import SessionApp
+
+    from hsmctl.base.command import Command
+    from hsmctl.connection import Connection
+
+
+@dataclass(frozen=True, slots=True)
+class SettingsPrompt:
+    """What ^s does in the plans and forms of one context."""
+
+    app: SessionApp
+    connection: Connection
+    is_saved: bool
+    """Whether the configuration file has the context; otherwise its settings last until the UI ends."""
+
+    def offered(self, advice: Iterable[str]) -> list[Command]:
+        """Return the `config set` commands in these texts that the form can do."""
+        return offered_settings(advice, is_saved=self.is_saved)
+
+    async def ask(self, commands: Sequence[Command]) -> bool:
+        """Open the form for these commands. Returns whether any setting was made."""
+        note = "They last until you quit: this context is not in the configuration file."
+        if self.is_saved:
+            note = f"They are saved in {self.app.config_file}."
+        window = FormWindow(settings_form(commands), {}, partial(self._make_settings, commands), note=note)
+        answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        self.app.push_screen(window, answer.set_result)
+        return isinstance(await answer, FormAnswer)
+
+    def _make_settings(self, commands: Sequence[Command], values: FieldValues) -> FormAnswer:
+        change = partial(set_advised, commands, values)
+        if self.is_saved:
+            save_settings(self.connection, self.app.config_file, partial(change, context=self.connection.context.name))
+        else:
+            use_until_quit(self.connection, self.app.config_file, change)
+        return FormAnswer()
+
+
+def settings_prompt(app: SessionApp, connection: Connection) -> SettingsPrompt:
+    """Return the prompt for a context. Call this on a thread, because it reads the configuration file."""
+    try:
+        return SettingsPrompt(app, connection, is_saved(connection.context, app.config_file))
+    except HsmctlError:  # a file that cannot be read is not changed
+        return SettingsPrompt(app, connection, is_saved=False)

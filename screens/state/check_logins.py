@@ -1,0 +1,38 @@
+"""Whether the logins of a sync check would ask the operator anything, as far as the settings tell."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hsmctl.base.secret import SourceKind
+from hsmctl.base.settings.clients import has_client_host
+from hsmctl.connection import Connection, is_stored
+
+if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
+
+_MAY_OPEN_A_DIALOG = frozenset({SourceKind.COMMAND, SourceKind.KEYRING})
+
+
+def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
+    """Return whether a check of the cluster would ask for a password, or for the PIN of a token that it compares."""
+    cluster_id = cluster.cluster_id
+    sources = [connection.checking_source(cluster_id, user) for user in connection.named_crypto_users(cluster_id)]
+    sources += [token.password for token in connection.context_of(cluster).tokens]
+    return not all(map(is_stored, sources))
+
+
+def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
+    """Return whether a cluster may get its first check without a key.
+
+    A keyring or a command can open a dialog of its own, and a protected context logs in only on request.
+    """
+    context = connection.context_of(cluster)
+    if context.protect or not has_client_host(context):
+        return False
+    if cluster.is_temporary or not cluster.active_hsms:
+        return False
+    sources = (context.password, *context.passwords.values(), *(token.password for token in context.tokens))
+    if any(source and source.kind in _MAY_OPEN_A_DIALOG for source in sources):
+        return False
+    return not needs_typed_password(connection, cluster)

@@ -1,0 +1,70 @@
+"""The `config set` commands in advice: what they set, in words, and which of them a window can do."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hsmctl.screens.state.capitals import label_text
+
+from hsmctl.base.command import Blank, Command, commands_in
+from hsmctl.base.settings.hints import ADD_CLIENT, BLANKS
+
+SET = "config set"
+_GUARDS = frozenset({"read_only", "protect"})
+"""The settings that keep the UI from making changes, and which it therefore never changes."""
+_SECTIONS = ("accounts.", "clients.", "cluster.", "tokens.", "waivers.")
+"""The beginnings of the settings that belong to a section of a context, which only the file has."""
+
+
+def settings_in(command: Command) -> dict[str, str]:
+    """Return the values of a `config set` by their dotted keys."""
+    return dict(zip(command.arguments[::2], command.arguments[1::2], strict=True))
+
+
+def adds_client_host(command: Command) -> bool:
+    """Return whether a `config set` stands for any new client host, which has a form of its own."""
+    return command.arguments == commands_in(ADD_CLIENT)[0].arguments
+
+
+def offered_settings(advice: Iterable[str], *, is_saved: bool) -> list[Command]:
+    """Return the `config set` commands in these texts that ^s can do.
+
+    `is_saved` says whether the configuration file has the context. If not, only its plain settings can be changed.
+    """
+    commands = dict.fromkeys(command for text in advice for command in commands_in(text) if command.verb == SET)
+    return [command for command in commands if _can_be_done(command, is_saved=is_saved)]
+
+
+def _can_be_done(command: Command, *, is_saved: bool) -> bool:
+    keys = settings_in(command)
+    if adds_client_host(command) or command.options.get("--context") or _GUARDS.intersection(keys):
+        return False
+    if is_saved:
+        return True
+    return not (command.options.get("--add") or any(key.startswith(_SECTIONS) for key in keys))
+
+
+def settings_in_words(command: Command) -> str:
+    """Return what a `config set` sets, such as `"Sudo of app1" to true`."""
+    phrases = []
+    for key, value in settings_in(command).items():
+        phrase = f'"{setting_label(key)}"'
+        if command.options.get("--add"):
+            phrase += f" to include {value}"
+        elif not isinstance(value, Blank):
+            phrase += f" to {value or 'none'}"
+        phrases.append(phrase)
+    return " and ".join(phrases)
+
+
+def setting_label(key: str) -> str:
+    """Return a dotted key in words, such as "Password of batch_cu" or "Sudo of app1"."""
+    *above, name = key.split(".")
+    if above[-1:] == ["passwords"]:
+        return f"Password of {name}"
+    if above == ["admin_keys"]:
+        return f"Key of {name}"
+    words = label_text(name.replace("_", " "))
+    if above and above[-1] not in BLANKS:
+        return f"{words} of {above[-1]}"
+    return words

@@ -1,0 +1,20 @@
+"""A client host in memory that answers connection tests."""
+
+from types import SimpleNamespace
+
+from hsmctl.base.errors import Unreachable
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
+
+
+class ProbingHost:
+    """A client host whose connections to the HSMs all end in one way; without an answer it cannot be reached."""
+
+    answer: ProbeAnswer | None = ProbeAnswer.TIMED_OUT
+
+    def connect(self, name, deadline, **_):
+        if self.answer is None:
+            raise Unreachable(name, "no answer", "")
+        return SimpleNamespace(close=lambda: None)
+
+    def probe(self, host, target, deadline):
+        return ProbeResult(target=target, answer=self.answer)
