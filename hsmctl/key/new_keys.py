@@ -89,7 +89,9 @@ def check_name_is_free(
         for key in token.objects.find({attribute: value}):
             if key.identity.object_class is object_class:
                 name = value.hex() if attribute == "id" else str(key.identity)
-                fix = "choose another, or use --allow-duplicate"
+                fix = "choose another"
+                if wanted.offers_duplicate:
+                    fix += ", or use --allow-duplicate"
                 if object_class is ObjectClass.CERTIFICATE:
                     rename = Command("key rename", uri_of(key.identity), Blank("OLD"), cluster=SAME_CLUSTER)
                     fix += "; to renew that certificate, first rename it: " + rename

@@ -336,9 +336,9 @@ def delete_backup(session: Session, backup: str, options: ChangeOptions) -> int:
 @click.argument("backup")
 @changes
 def restore_backup(session: Session, backup: str, options: ChangeOptions) -> int:
-    """Cancel the deletion of a backup. To restore a cluster: `cluster create --from-backup`.
+    """Cancel the deletion of a backup. It creates no cluster.
 
-    It creates no cluster. To restore a cluster from a backup use `cluster create --from-backup`.
+    To restore a cluster from a backup use `cluster create --from-backup`.
     """
     service = session.connection.use(Backups)
     return run_change(session, options, lambda: service.plan_restore(service.show(backup)))

@@ -190,8 +190,8 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         holds=False,
         fix="AWS takes a backup when an HSM is added or removed, so first scale to another size that is not 0: "
         + Command("cluster scale", cluster=cluster.cluster_id, options={"--to": Blank("N")})
-        + ", or rely on the backup of this removal with "
-        + waive("--allow-old-backup"),
+        + ", or rely on the backup of this removal "
+        + waive("--allow-old-backup", "with"),
         waiver="--allow-old-backup",
     )
     if isinstance(backups, Failed):

@@ -166,6 +166,7 @@ def _derive_key(
     """Create a token key, and check that every HSM of the cluster lists it."""
     check_change_allowed(session, choice, new.break_glass)
     wanted = ImportOptions(
+        offers_duplicate=False,
         label=new.label.encode(errors="surrogateescape"),
         key_id=parse_id(new.key_id),
         purpose=parse_purpose(new.purpose),

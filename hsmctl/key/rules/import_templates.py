@@ -41,6 +41,8 @@ class ImportOptions:
     attributes: Mapping[str, bool] | None = None
     extractable: bool = False
     allow_duplicate: bool = False
+    offers_duplicate: bool = True
+    """Whether the command has --allow-duplicate, so that a refusal may advise it."""
     access: KeyAccess = OWNER_ONLY
 
 
