@@ -1,7 +1,13 @@
-"""Collects evidence about a real cluster: AWS's counts, the report of a client host, the keys of crypto users.
+"""Collects the evidence by which a real cluster is judged, since AWS has no API that lists the keys of one HSM.
 
-If one level of evidence cannot be read, the reason is reported and the others are still used. The cluster is not
-changed, and no key is used. What a client host has shown is stored as an observation.
+The evidence has three levels: `control` is CloudWatch's counts for each HSM, `host` is the users and policies that
+cloudhsm-cli reports on a client host, and `login` adds the keys that crypto users list there. If one level cannot be
+read, the reason is reported and the others are still used. Audit logs are searched mainly if something is wrong. The
+cluster is not changed, and no key is used.
+
+The pure function `judge` turns the `ClusterEvidence` into a `CoverageReport` with findings and a verdict. What a client
+host has shown is stored as an `Observation`; a `Memory` holds the earlier ones, from which the problems that are still
+open are derived. The sync check in `checks.py` is the main caller.
 """
 
 from __future__ import annotations
@@ -79,13 +85,13 @@ _LOG_PERIOD = timedelta(hours=24)
 _METRICS = (KEY_METRIC, USER_METRIC)
 _TYPE_WITHOUT_MTLS = "hsm1.medium"
 _SOURCES = {EvidenceLevel.CONTROL: "CloudWatch", EvidenceLevel.HOST: "the client host"}
-"""What answers for each level."""
-_LAST_SECONDS = 2.0
-"""The seconds before the time limit in which AWS is asked why a client host is late."""
-_LAST_PART = 0.15
-"""The largest part of the time limit that those seconds take."""
-_LOCKS = frozenset({Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE})
-_MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
+"""The name of the source behind each level, for time-out messages."""
+_RESERVED_SECONDS = 2.0
+"""The seconds that are reserved before the time limit, to ask AWS why a client host has not answered."""
+_RESERVED_SHARE = 0.15
+"""The largest share of the remaining time that is reserved in this way."""
+_LOCKED_STATES = frozenset({Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE})
+_JOINING_OR_LEAVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 
 class EvidenceChecks(Service):
@@ -101,7 +107,10 @@ class EvidenceChecks(Service):
         *,
         may_prompt: bool = False,
     ) -> CoverageReport:
-        """Judge a cluster as `read` does, and store what a client host has shown. It does not count as a sync check."""
+        """Judge a cluster as `read` does, and store what a client host has shown.
+
+        This is for commands other than `sync check`: no verdict is stored, so it does not count as a sync check.
+        """
         if levels == {EvidenceLevel.CONTROL}:
             return self.read(cluster, levels, Memory(), host, deadline, metrics)
         began = self.clock.now()
@@ -121,15 +130,22 @@ class EvidenceChecks(Service):
         may_prompt: bool = False,
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
-        """Read these levels of evidence and judge them.
+        """Read these levels of evidence and judge them. No observation is stored.
 
-        With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
-        the report uses the other. Checks of several clusters can share their `metrics`. Keys are listed as every crypto
-        user whose password is stored or, with `may_prompt`, can be asked for. The context may name `absent_users`,
-        which the cluster is known to lack.
+        If there are problems, the audit logs and the ages of the keys are added, and the evidence is judged again.
 
-        Raises:
-            Unreachable: nothing answered by the deadline.
+        Raises Unreachable if nothing answered by the deadline.
+
+        Args:
+            memory: The cluster's earlier observations, which tell how old a key is.
+            host: The client host to use; None for the first that serves the cluster.
+            deadline: A monotonic time. With it, AWS and the client host are read in parallel, and if one of them is
+                late, the report uses the other.
+            metrics: A cache of CloudWatch values that checks of several clusters can share.
+            may_prompt: Whether to ask for passwords. Otherwise only crypto users with a stored password list their
+                keys.
+            absent_users: Crypto users whom the context may name but the cluster is known to lack. Their errors are
+                ignored.
         """
         description = ClusterEvidence(
             cluster_id=cluster.cluster_id,
@@ -138,7 +154,7 @@ class EvidenceChecks(Service):
             hsm_type=cluster.hsm_type,
             copies_take_time=bool(self.context.conveniences.replication_grace),
             hsms=cluster.hsms,
-            moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _MOVING),
+            moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _JOINING_OR_LEAVING),
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
         )
         metrics = metrics or RecentMetrics(self.connection, [cluster])
@@ -150,7 +166,7 @@ class EvidenceChecks(Service):
             wait = None
             if EvidenceLevel.CONTROL in levels:
                 wait = self._copy_wait(description, memory, metrics, host_deadline)
-            parts[EvidenceLevel.HOST] = lambda: self._host(
+            parts[EvidenceLevel.HOST] = lambda: self._read_client_host(
                 description, levels, host, host_deadline, wait=wait, may_prompt=may_prompt, absent_users=absent_users
             )
         began = self.clock.now()
@@ -160,18 +176,22 @@ class EvidenceChecks(Service):
                 cluster.cluster_id, evidence.series[KEY_METRIC], evidence.keys or (), began, deadline
             )
             evidence = replace(evidence, has_uncounted_key=has_uncounted_key)
-        if EvidenceLevel.CONTROL in levels and _seems_silent(evidence):
-            evidence = self._with_more(lambda so_far: _with_health(so_far, metrics, began), evidence, deadline)
+        if EvidenceLevel.CONTROL in levels and _may_have_unresponsive_hsm(evidence):
+            evidence = self._extend_if_in_time(lambda so_far: _with_health(so_far, metrics, began), evidence, deadline)
         report = judge(replace(with_unavailable_keys(evidence, memory), at=self.clock.now()))
         if report.problems:
-            report = judge(self._with_past(report, memory, levels, began, deadline))
+            report = judge(self._add_logs_and_ages(report, memory, levels, began, deadline))
         return report
 
     def _copy_wait(
         self, evidence: ClusterEvidence, memory: Memory, metrics: RecentMetrics, deadline: float | None
     ) -> CopyWait:
-        """Return the wait for keys of unknown age. Only on a busy cluster are they likely to be new."""
-        earlier = last_key_digests(evidence, memory)
+        """Return the rule for whether a listing waits for a key that is not on every HSM.
+
+        It waits only if the previous check does not tell the key's age and the key counts keep changing, because only
+        on such a busy cluster is the key likely to be new.
+        """
+        previous_listing = last_key_digests(evidence, memory)
 
         @cache
         def is_busy() -> bool:
@@ -185,20 +205,24 @@ class EvidenceChecks(Service):
             return keeps_changing(samples.values())
 
         def is_needed_for(key: ReportedKey) -> bool:
-            if earlier and earlier.tells_age_of(key, self.clock.now()):
+            if previous_listing and previous_listing.tells_age_of(key, self.clock.now()):
                 return False
             return is_busy()
 
         return CopyWait(is_needed_for, deadline)
 
     def recall(self, cluster: Cluster) -> Memory:
-        """Read what is remembered before a check begins; the check can close only these problems."""
+        """Load the cluster's stored observations. Call it before reading any evidence.
+
+        A check may close only the problems that were stored before it began, and not one that another process finds
+        meanwhile.
+        """
         return recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
 
     def observe(
         self, cluster: Cluster, report: CoverageReport, memory: Memory, began: datetime, deadline: float | None = None
     ) -> CoverageReport:
-        """Store what a look has seen, and return its report with what earlier looks add."""
+        """Store a report as an observation, and return it merged with earlier checks and with its next steps."""
         report = self.with_observation(cluster, report, memory, began, deadline)
         if report.observation:
             remember(
@@ -216,9 +240,12 @@ class EvidenceChecks(Service):
         *,
         is_sync_check: bool = False,
     ) -> CoverageReport:
-        """Return the report with what earlier looks add, and with what is to be stored of it.
+        """Return the report merged with earlier checks, and with the observation to store. Store nothing.
 
-        A sync check also reports the keys and users that have vanished, and its verdict is stored.
+        Args:
+            began: When the check began to read.
+            is_sync_check: Whether to put the verdict into the observation, and to report keys and users that an earlier
+                check reported and that no HSM lists any more.
         """
         now = self.clock.now()
         problems = open_problems(memory.observations, cluster, now)
@@ -243,7 +270,12 @@ class EvidenceChecks(Service):
     def with_deletions(
         self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
     ) -> Observation:
-        """Ask the audit logs about the reported keys and users that a look no longer lists."""
+        """Search the audit logs for keys and users that had a problem and are no longer listed.
+
+        The observation's `sightings` say what became of each open problem. Return the observation with each `ABSENT`
+        replaced by what the logs show: deleted, not deleted, or still unknown. The logs are read once for each period
+        from the check that last found a problem to the first check that missed its key or user.
+        """
         sightings = dict(observation.sightings)
         absent_by_period: dict[tuple[datetime, datetime], list[OpenProblem]] = {}
         for problem in problems:
@@ -251,9 +283,9 @@ class EvidenceChecks(Service):
             if is_absent and not (problem.finding.is_new or problem.deleted_in):
                 missed_in = problem.vanished_in or observation
                 absent_by_period.setdefault((problem.found_in.at, missed_in.at), []).append(problem)
-        for (seen_at, missed_at), absent in absent_by_period.items():
-            hsm_ids = sorted({*observation.scope.hsms, *absent[0].found_in.scope.hsms})
-            handles = [handle_of(problem.finding.key.reference) for problem in absent if problem.finding.key]
+        for (seen_at, missed_at), absent_problems in absent_by_period.items():
+            hsm_ids = sorted({*observation.scope.hsms, *absent_problems[0].found_in.scope.hsms})
+            handles = [handle_of(problem.finding.key.reference) for problem in absent_problems if problem.finding.key]
             request = LogRequest(
                 cluster_id=cluster_id,
                 since=seen_at - CLOCKS_APART,
@@ -261,7 +293,7 @@ class EvidenceChecks(Service):
                 searches=searches_for(handles),
             )
             logs = self.use(AuditLogs).read(request, hsm_ids, deadline_for_extras(self.clock, deadline))
-            for problem in absent:
+            for problem in absent_problems:
                 del sightings[problem.finding.problem_id]
                 if sighting := logged_sighting(problem, logs, observation):
                     sightings[problem.finding.problem_id] = sighting
@@ -270,7 +302,10 @@ class EvidenceChecks(Service):
     def find_vanished(
         self, cluster: Cluster, observations: Sequence[Observation], deadline: float | None
     ) -> list[CoverageFinding]:
-        """Return the reported keys and users that are gone without a deletion, with the backups that may have them."""
+        """Return findings for keys and users that had a problem and are gone without a logged deletion.
+
+        Each finding names the backups that may still have the key or user.
+        """
         problems = [
             problem for problem in open_problems(observations, cluster, self.clock.now()) if problem.vanished_in
         ]
@@ -285,7 +320,7 @@ class EvidenceChecks(Service):
         findings = (current_finding(problem, cluster, backups) for problem in problems)
         return list({finding.identity: finding for finding in findings if finding}.values())
 
-    def _with_past(
+    def _add_logs_and_ages(
         self,
         report: CoverageReport,
         memory: Memory,
@@ -318,7 +353,10 @@ class EvidenceChecks(Service):
         return hsm_ids - {evidence.cluster_id}  # the stream of the certificate storage
 
     def with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
-        """Return the report with the steps of its findings. A hold or journal that cannot be read counts as empty."""
+        """Return the report with the operator's next steps added to each finding.
+
+        The steps depend on what was done already. A hold or a journal that cannot be read counts as empty.
+        """
         if not report.findings:
             return report
         situation = Situation(
@@ -333,9 +371,11 @@ class EvidenceChecks(Service):
         )
         try:
             summary = self.journal.summary()
-            known = summary.operations
-            actions = earlier_actions(summary.records, known).get(cluster.cluster_id, situation.actions)
-            situation = replace(situation, actions=actions, interrupted=self._interrupted_operation_ids(cluster, known))
+            operations = summary.operations
+            actions = earlier_actions(summary.records, operations).get(cluster.cluster_id, situation.actions)
+            situation = replace(
+                situation, actions=actions, interrupted=self._interrupted_operation_ids(cluster, operations)
+            )
             situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
             situation = replace(situation, section=own_section(self.context, cluster, self.account.described))
         except HsmctlError as error:
@@ -361,23 +401,23 @@ class EvidenceChecks(Service):
         except HsmctlError as error:
             return _add_failure(evidence, EvidenceLevel.HOST, error)
 
-    def _interrupted_operation_ids(self, cluster: Cluster, known: Sequence[Operation]) -> list[str]:
+    def _interrupted_operation_ids(self, cluster: Cluster, operations: Sequence[Operation]) -> list[str]:
         """Return the ids of the cluster's open operations that no process is running."""
-        own = (operation for operation in known if operation.target == cluster.cluster_id)
+        cluster_operations = (operation for operation in operations if operation.target == cluster.cluster_id)
         return [
             operation.operation_id
-            for operation in own
+            for operation in cluster_operations
             if operation.state is OperationState.OPEN and not self.connection.operations.running_by(operation)
         ]
 
     def _host_deadline(self, deadline: float) -> float:
         """Return a time before the deadline that leaves AWS time to report why a client host is late."""
-        return deadline - min(_LAST_SECONDS, _LAST_PART * max(0.0, deadline - self.clock.monotonic()))
+        return deadline - min(_RESERVED_SECONDS, _RESERVED_SHARE * max(0.0, deadline - self.clock.monotonic()))
 
-    def _with_more(
+    def _extend_if_in_time(
         self, read: Callable[[ClusterEvidence], ClusterEvidence], evidence: ClusterEvidence, deadline: float | None
     ) -> ClusterEvidence:
-        """Return the evidence with what this adds, if it arrives in time."""
+        """Return the evidence as `read` extends it, or unchanged if that fails or is not done by the deadline."""
         (outcome,) = self._read({EvidenceLevel.CONTROL: lambda: read(evidence)}, deadline).values()
         return outcome.value if isinstance(outcome, Ok) else evidence
 
@@ -397,9 +437,12 @@ class EvidenceChecks(Service):
     def logs(
         self, evidence: ClusterEvidence, hsm_ids: Sequence[str], period: timedelta, deadline: float | None
     ) -> dict[str, HsmLog]:
-        """Read the audit logs of the last period, with all about the keys and users that differ, as time allows."""
+        """Read these HSMs' audit logs of the last `period`, as far as time allows.
+
+        The logs are also searched for every entry about the evidence's missing keys and locked users.
+        """
         handles = [handle_of(key.reference) for key in evidence.missing_keys]
-        users = [user.name for user in evidence.users or () if {*user.troubles} & _LOCKS]
+        users = [user.name for user in evidence.users or () if {*user.troubles} & _LOCKED_STATES]
         now = self.clock.now()
         request = LogRequest(
             cluster_id=evidence.cluster_id, since=now - period, until=now, searches=searches_for(handles, users)
@@ -414,8 +457,8 @@ class EvidenceChecks(Service):
     def policies(self, cluster: Cluster, *, may_prompt: bool = True) -> ClusterEvidence:
         """Read users, quorum values and trust anchors through a client host. No key is listed.
 
-        Only a logged-in user can read whether mTLS is enforced, so it is unknown if the context has no crypto user,
-        or without `may_prompt` if its password would have to be typed.
+        Only a logged-in user can read whether mTLS is enforced. So that stays unknown if the context has no crypto
+        user, or if the password would have to be typed and `may_prompt` is false.
         """
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms), hsms=cluster.hsms
@@ -426,11 +469,11 @@ class EvidenceChecks(Service):
                 evidence = self._add_host_report(evidence, console, anchors=has_anchors)
                 if not has_anchors:
                     return replace(evidence, enforcement="none")
-                return self._enforcement(evidence, console, may_prompt=may_prompt)
+                return self._add_enforcement(evidence, console, may_prompt=may_prompt)
         except HsmctlError as error:
             return _add_failure(evidence, EvidenceLevel.HOST, error)
 
-    def _enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
+    def _add_enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
         try:
             read_login = self.connection.checking_login if may_prompt else self.connection.stored_login
@@ -444,7 +487,7 @@ class EvidenceChecks(Service):
         except HsmctlError as error:
             return _add_failure(evidence, EvidenceLevel.LOGIN, error)
 
-    def _host(
+    def _read_client_host(
         self,
         evidence: ClusterEvidence,
         levels: frozenset[EvidenceLevel],
@@ -470,7 +513,7 @@ class EvidenceChecks(Service):
                     pem = self.use(CertificateNotes).read_file(console.host, entry.client_certificate)
                     evidence = replace(evidence, client_certificate=(entry.client_certificate, pem))
                 logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
-                return self._with_keys(evidence, console, logins, deadline, absent_users, wait)
+                return self._add_keys(evidence, console, logins, deadline, absent_users, wait)
         except HsmctlError as error:
             if host and (isinstance(error, NotServed) or host not in host_names):
                 evidence = replace(evidence, asked_wrong_host=True)
@@ -479,7 +522,7 @@ class EvidenceChecks(Service):
                 evidence = replace(evidence, skipped_hosts=tuple(skipped), is_unserved=is_unserved)
             return _add_failure(evidence, EvidenceLevel.HOST, error)
 
-    def _with_keys(
+    def _add_keys(
         self,
         evidence: ClusterEvidence,
         console: CliConsole,
@@ -497,7 +540,7 @@ class EvidenceChecks(Service):
                 enforcement = session.enforcement()
 
         listing_deadline = None
-        if deadline:  # earlier, so that a late listing hands over what it has
+        if deadline:  # earlier still, so that a slow listing can return the keys that it has read
             listing_deadline = self._host_deadline(deadline)
         listings = self.use(KeyListings)
         listing = listings.through(
@@ -582,8 +625,8 @@ def _join_evidence(
     return evidence
 
 
-def _seems_silent(evidence: ClusterEvidence) -> bool:
-    """Return whether a client host or a count is missing or late, which an HSM that does not answer may cause."""
+def _may_have_unresponsive_hsm(evidence: ClusterEvidence) -> bool:
+    """Return whether an HSM may be unresponsive: a host or login failed, or a connection or count is missing."""
     host_failed = bool(evidence.failures.keys() - {EvidenceLevel.CONTROL})
     hsm_unconnected = evidence.connected is not None and evidence.connected < len(evidence.active)
     counted_hsms = evidence.counts.get(KEY_METRIC, {}).keys()
@@ -593,7 +636,11 @@ def _seems_silent(evidence: ClusterEvidence) -> bool:
 
 
 def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: datetime) -> ClusterEvidence:
-    """Add the logs of the HSMs, and what is wrong with them. `began` is the time before the check logged in."""
+    """Add the HSMs' audit logs, and which of them may be incomplete or late.
+
+    Args:
+        began: A time before the check logged in. Logs that do not reach that login are known to lag.
+    """
     return replace(
         evidence,
         logs={hsm_id: log.entries for hsm_id, log in logs.items() if log.entries or not log.error},
@@ -604,11 +651,12 @@ def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: dat
 
 def _logs_can_locate(finding: CoverageFinding) -> bool:
     """Return whether audit logs can show which HSM causes the finding."""
-    of_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
-    return finding.severity is EvidenceSeverity.DRIFT and (of_users or finding.cause == MISSING)
+    is_about_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
+    return finding.severity is EvidenceSeverity.DRIFT and (is_about_users or finding.cause == MISSING)
 
 
 def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:
+    """Add the listed keys, who listed them, and whose keys were not listed."""
     refusals = {user: error for user, error in listing.errors.items() if isinstance(error, KeyUnavailable)}
     evidence = replace(evidence, unlisted=listing.unlisted, refused_listings=refusals)
     if not listing.listed_by:
