@@ -18,4 +18,4 @@ class ClientOptions:
     update: bool | None = None
     """Whether to update the hosts; None leaves that to the context's settings."""
     allow_stale: str = ""
-    """The operator's reason for deleting HSMs although a host cannot be updated; empty if that is not allowed."""
+    """The operator's reason for going on although a host cannot be updated; empty if that is not allowed."""

@@ -12,7 +12,7 @@ from enum import StrEnum
 LAST_COPY_WAIVER = "--allow-last-copy"
 """The option that allows deleting an HSM although it may have the only copy of a key or user."""
 UNCHECKED_WAIVER = "--allow-unequal"
-"""The option that allows deleting an HSM although the HSMs are not known to have the same keys."""
+"""The option that allows a change although the HSMs hold different or unknown numbers of keys."""
 
 AWAITS_COUNTS = "awaits_counts"
 """The name of an input that marks a check as waiting for new key counts. Its value is the operator's reason for going

@@ -1,1 +1,1 @@
-"""Decisions and values of status: pure functions, standard library only."""
+"""Pure functions that turn facts about clusters into problems, metrics and events; `status.py` ties them together."""

@@ -1,4 +1,11 @@
-"""The alerts that hsmctl ships for Prometheus. The manual's page `runbook` has a section for each."""
+"""Generates the Prometheus alert rules that `metrics rules` prints. The manual's `runbook` explains each alert.
+
+Most alerts fire on the *findings* of `status`, which are exported by topic as `hsmctl_finding_level`, and by topic and
+cause as `hsmctl_problem_level`. The other alerts watch the monitoring itself.
+
+One problem should raise one alert. A missing key, for example, has the fast alert CloudHsmKeyMissing, so the general
+CloudHsmNotInSync excludes that cause.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +16,17 @@ from dataclasses import dataclass
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
 OWN_RUNBOOK = "http://{{ or $labels.exporter $labels.instance `127.0.0.1:9555` }}/runbook"
-"""The page that every exporter serves."""
-_CLUSTER = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}: {{ $labels.topic }} {{ $labels.about }}"
-_NAMED_CLUSTER = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}"
-_OWN_ALERTS = {
+"""The template for the URL of the runbook page that every exporter serves."""
+_FINDING_DESCRIPTION = (
+    "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}: {{ $labels.topic }} {{ $labels.about }}"
+)
+_CLUSTER_DESCRIPTION = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}"
+_DEDICATED_CAUSES = {
     (StatusTopic.KEYS, StatusSeverity.CRITICAL): (Cause.MISSING, Cause.LASTING_GAP),
     (StatusTopic.REACH, StatusSeverity.WARNING): (Cause.LINK_DOWN,),
 }
-"""By topic and severity, the causes that have an alert of their own."""
-_TARGET = "{{ or $labels.instance $labels.exporter $labels.job }} {{ $labels.region }}"
+"""By topic and severity, the causes that have an alert of their own, and that general alerts exclude."""
+_TARGET_DESCRIPTION = "{{ or $labels.instance $labels.exporter $labels.job }} {{ $labels.region }}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,35 +37,41 @@ class FindingAlert:
     summary: str
     topics: tuple[StatusTopic, ...]
     after: str
-    """How long a finding must last."""
+    """How long a finding must last before the alert fires: the rule's `for`."""
     severities: tuple[StatusSeverity, ...] = (StatusSeverity.CRITICAL, StatusSeverity.WARNING)
     cause: Cause | None = None
-    """The one cause that it is for."""
+    """The one cause that the alert is for; None for all causes that have no alert of their own."""
 
     def matches(self, finding: Problem) -> bool:
-        """Return whether a finding meets its condition."""
+        """Return whether a finding meets the alert's condition; this is `expression` in Python."""
         if finding.topic not in self.topics or finding.severity not in self.severities:
             return False
         if self.cause:
             return finding.cause is self.cause
-        return finding.cause not in _OWN_ALERTS.get((finding.topic, finding.severity), ())
+        return finding.cause not in _DEDICATED_CAUSES.get((finding.topic, finding.severity), ())
 
     def expression(self, severity: StatusSeverity) -> str:
-        """Return its condition for one severity; a change of the grade does not start it anew."""
+        """Return the alert's PromQL condition for one severity.
+
+        Labels that can change while a problem lasts, such as the grade of its evidence, are aggregated away, so that a
+        change does not restart the alert.
+        """
         if self.cause:
-            return f"max without (cause, hsm) ({_problems(self.topics[0], (self.cause,))} == {severity.level:d})"
+            return (
+                f"max without (cause, hsm) ({_problem_selector(self.topics[0], (self.cause,))} == {severity.level:d})"
+            )
         selector = ""
         if len(self.topics) < len(StatusTopic):
             pattern = "|".join(self.topics)
             selector = f'{{topic=~"{pattern}"}}'
         expression = f"max without (grade) (hsmctl_finding_level{selector} == {severity.level:d})"
         for topic in self.topics:
-            if causes := _OWN_ALERTS.get((topic, severity)):
-                expression += f" unless ignoring (cause, hsm) {_problems(topic, causes)}"
+            if causes := _DEDICATED_CAUSES.get((topic, severity)):
+                expression += f" unless ignoring (cause, hsm) {_problem_selector(topic, causes)}"
         return expression
 
 
-def _problems(topic: StatusTopic, causes: tuple[Cause, ...]) -> str:
+def _problem_selector(topic: StatusTopic, causes: tuple[Cause, ...]) -> str:
     return f'hsmctl_problem_level{{topic="{topic}",cause=~"{"|".join(causes)}"}}'
 
 
@@ -94,26 +109,36 @@ MONITORING_ALERTS = (
 
 
 def rules_file(runbook: str, sync_max_age: float = 3600.0) -> str:
-    """Return the rules as YAML; the link of each is `runbook` with its name as the anchor."""
+    """Return the alert rules as YAML.
+
+    Args:
+        runbook: The URL of the runbook; each alert links to it with its own name as the anchor.
+        sync_max_age: The seconds without a check of a cluster's keys after which that raises an alert.
+    """
     lines = ["groups:", "  - name: hsmctl", "    rules:"]
     for alert in FINDING_ALERTS:
         for severity in alert.severities:
-            lines += _rule(alert.name, alert.expression(severity), alert.after, severity)
-            lines += _annotations(alert.name, alert.summary, _CLUSTER, runbook)
+            lines += _rule_lines(alert.name, alert.expression(severity), alert.after, severity)
+            lines += _annotation_lines(alert.name, alert.summary, _FINDING_DESCRIPTION, runbook)
     for name, summary, expression in MONITORING_ALERTS:
-        lines += [*_rule(name, expression, "10m", _S.WARNING), *_annotations(name, summary, _TARGET, runbook)]
+        lines += [
+            *_rule_lines(name, expression, "10m", _S.WARNING),
+            *_annotation_lines(name, summary, _TARGET_DESCRIPTION, runbook),
+        ]
     unchecked = (
         'max without (state) (hsmctl_cluster_hsms{state="active"}) > 1'
         f" unless time() - hsmctl_last_key_check_time_seconds < {sync_max_age:.0f}"
         " unless hsmctl_count_only"
-        f" unless on (cluster) {_problems(_T.STATE, (Cause.RESTORE_TEST,))}"
+        f" unless on (cluster) {_problem_selector(_T.STATE, (Cause.RESTORE_TEST,))}"
     )
-    lines += _rule("HsmctlSyncCheckStopped", unchecked, "15m", _S.WARNING)
-    lines += _annotations("HsmctlSyncCheckStopped", "The keys of a cluster are not checked", _NAMED_CLUSTER, runbook)
+    lines += _rule_lines("HsmctlSyncCheckStopped", unchecked, "15m", _S.WARNING)
+    lines += _annotation_lines(
+        "HsmctlSyncCheckStopped", "The keys of a cluster are not checked", _CLUSTER_DESCRIPTION, runbook
+    )
     return "\n".join(lines) + "\n"
 
 
-def _rule(name: str, expression: str, after: str, severity: StatusSeverity) -> Iterator[str]:
+def _rule_lines(name: str, expression: str, after: str, severity: StatusSeverity) -> Iterator[str]:
     yield f"      - alert: {name}"
     yield f"        expr: {expression}"
     yield f"        for: {after}"
@@ -122,8 +147,8 @@ def _rule(name: str, expression: str, after: str, severity: StatusSeverity) -> I
     yield f"          severity: {label}"
 
 
-def _annotations(name: str, summary: str, about: str, runbook: str) -> Iterator[str]:
+def _annotation_lines(name: str, summary: str, description: str, runbook: str) -> Iterator[str]:
     yield "        annotations:"
     yield f"          summary: {summary}"
-    yield f"          description: {json.dumps(f'{about} (hsmctl help runbook)')}"
+    yield f"          description: {json.dumps(f'{description} (hsmctl help runbook)')}"
     yield f"          runbook_url: {json.dumps(f'{runbook}#{name.lower()}')}"

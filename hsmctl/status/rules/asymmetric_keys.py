@@ -1,4 +1,10 @@
-"""How many asymmetric keys a cluster has. They have a limit of their own, and no metric counts them."""
+"""Estimates how many asymmetric keys a cluster has, for the capacity check of `status`.
+
+Some HSM types have a separate, lower limit for asymmetric keys, but CloudWatch counts only all keys together. So the
+number comes from the key listings that earlier checks have stored as *observations*. A listing shows only the keys of
+the crypto users that it logged in as. If it showed 3,000 keys and CloudWatch counts 3,500, the other 500 may all be
+asymmetric.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +16,7 @@ from hsmctl.state.rules.observation import Observation, Subject, Topic
 
 
 class AsymmetricKeys(NamedTuple):
-    """A count from a key listing."""
+    """The number of asymmetric keys in one key listing, and the time of that listing."""
 
     listed: int
     unlisted: int
@@ -19,18 +25,24 @@ class AsymmetricKeys(NamedTuple):
 
 
 def count_asymmetric(observations: Sequence[Observation], total: int | None) -> AsymmetricKeys | None:
-    """The count of the newest listing, or a higher one of other users' keys. `total` is CloudWatch's key count."""
+    """Return the count of the newest listing, or a higher one from an older listing that covered other users.
+
+    Counts are not added up, because users can see the same keys. Returns None if no keys were ever listed.
+
+    Args:
+        total: CloudWatch's count of all keys; None if it is unknown.
+    """
     counts: list[AsymmetricKeys] = []
     listed_later: set[Subject] = set()
-    for look in reversed(observations):
-        if look.key_count is None:
+    for observation in reversed(observations):
+        if observation.key_count is None:
             continue
-        users = {subject for subject in look.scope.subjects if subject.topic is Topic.KEYS}
-        if counts and users <= listed_later:
+        user_subjects = {subject for subject in observation.scope.subjects if subject.topic is Topic.KEYS}
+        if counts and user_subjects <= listed_later:
             continue
-        listed_later |= users
-        unlisted = max(0, (total or 0) - look.key_count.total)
-        counts.append(AsymmetricKeys(look.key_count.asymmetric, unlisted, look.at))
+        listed_later |= user_subjects
+        unlisted = max(0, (total or 0) - observation.key_count.total)
+        counts.append(AsymmetricKeys(observation.key_count.asymmetric, unlisted, observation.at))
         if total is not None and not unlisted:
             break
     return max(counts, key=lambda count: count.listed, default=None)

@@ -1,4 +1,13 @@
-"""One cause is one problem: what follows from it, or from its repair, is listed as its consequence."""
+"""Links problems that have a common cause, so that the operator sees one problem instead of all its symptoms.
+
+When an HSM fails, for example, the cluster is degraded too, has too few HSMs, and lacks that HSM's metrics.
+`link_consequences`, the last stage of `cluster_status`, makes these three *consequences* of the failed HSM. They stay
+in the list, but are shown and counted under their cause. A problem never becomes the consequence of a less severe one,
+so nothing serious is hidden.
+
+`adjust_for_repairs` is for the terminal UI. While an operator *repairs* a cluster by replacing an HSM, it shows the
+expected side effects as part of that repair.
+"""
 
 from __future__ import annotations
 
@@ -19,19 +28,24 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTo
 from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
-_VERBS: dict[str, str] = {ClusterAction.CREATE_HSM: "hsm add", ClusterAction.DELETE_HSM: "hsm remove"}
-_OF_CHANGING_HSMS = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
+_COMMANDS_BY_ACTION: dict[str, str] = {ClusterAction.CREATE_HSM: "hsm add", ClusterAction.DELETE_HSM: "hsm remove"}
+"""The command that each action of a running plan stands for in the list of a repair's steps."""
+_TRANSIENT_CAUSES = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
+"""The causes of pending problems that are expected while HSMs are added or removed."""
 
 
 def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Problem, ...]:
-    """Link each of the ranked problems to the one that it follows from, which is never less severe."""
+    """Return the problems with `consequences` and `follows_from` set.
+
+    `problems` must be sorted worst first. A problem that several causes could explain goes to the first of them.
+    """
     by_identity = {problem.identity: problem for problem in problems}
     unclaimed = dict(by_identity)
     for identity in [problem.identity for problem in problems if _may_have_consequences(problem)]:
         cause = unclaimed.pop(identity, None)
         if cause is None:
             continue
-        consequences = tuple(problem for problem in unclaimed.values() if _follows(problem, cause, facts))
+        consequences = tuple(problem for problem in unclaimed.values() if _is_consequence(problem, cause, facts))
         by_identity[identity] = _with_consequences(cause, consequences)
         for consequence in consequences:
             del unclaimed[consequence.identity]
@@ -51,12 +65,13 @@ def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> P
     if not consequences:
         return problem
     problem = replace(problem, consequences=consequences)
-    if others := [consequence.client for consequence in consequences if consequence.path.cut_off_hsms]:
-        return replace(problem, summary=f"{problem.summary}. The same blocks {some(others)}")
+    if blocked_clients := [consequence.client for consequence in consequences if consequence.path.cut_off_hsms]:
+        return replace(problem, summary=f"{problem.summary}. The same blocks {some(blocked_clients)}")
     return problem
 
 
-def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
+def _is_consequence(problem: Problem, cause: Problem, facts: Facts) -> bool:
+    """Return whether `problem` is a symptom of `cause`, or of the repair of `cause`."""
     if problem.severity is StatusSeverity.OK or problem.severity.rank < cause.severity.rank:
         return False
     if cause.path.cut_off_hsms:
@@ -66,20 +81,20 @@ def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
         )
         return has_same_block or _is_check_cut_off(problem, cause, facts)
     if cause.cause is Cause.EXPIRY:
-        return _is_rejected_for(problem, cause)
+        return _repeats_expiry(problem, cause)
     if cause.cause is Cause.NO_METRIC:
         return problem.cause is Cause.NO_METRIC and problem.says == cause.says
-    if problem.severity is StatusSeverity.PENDING and problem.cause in _OF_CHANGING_HSMS:
+    if problem.severity is StatusSeverity.PENDING and problem.cause in _TRANSIENT_CAUSES:
         return problem.topic is not StatusTopic.KMS
-    if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.CONNECTION and _is_changing(facts):
+    if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.CONNECTION and _has_changing_hsms(facts):
         return problem.cause is Cause.NOT_SEEN
     if cause.topic is StatusTopic.HSM:
         return _follows_from_failed_hsm(problem, cause)
     return _is_hold_for(problem, cause, facts)
 
 
-def _is_rejected_for(problem: Problem, certificate: Problem) -> bool:
-    """Return whether the check of a client host only says that this certificate or trust anchor has expired."""
+def _repeats_expiry(problem: Problem, certificate: Problem) -> bool:
+    """Return whether a client host's problem only repeats that this certificate or trust anchor has expired."""
     expired_at = certificate.measurement.timestamp
     if expired_at is None:
         return False
@@ -89,7 +104,10 @@ def _is_rejected_for(problem: Problem, certificate: Problem) -> bool:
 
 
 def _is_check_cut_off(problem: Problem, blocked: Problem, facts: Facts) -> bool:
-    """Return whether a check failed to connect through this host, or an unnamed one while this reaches no HSM."""
+    """Return whether `problem` is a check's failure to connect, and the blocked network path explains it.
+
+    If the problem names a client, that must be the blocked one. Otherwise the blocked client must reach no HSM at all.
+    """
     if problem.cause is not Cause.NOT_CONNECTED:
         return False
     if problem.client in facts.clients:
@@ -97,7 +115,7 @@ def _is_check_cut_off(problem: Problem, blocked: Problem, facts: Facts) -> bool:
     return len(blocked.path.cut_off_hsms) >= len(facts.cluster.active_hsms)
 
 
-def _is_changing(facts: Facts) -> bool:
+def _has_changing_hsms(facts: Facts) -> bool:
     return not all(hsm.state.settled for hsm in facts.cluster.hsms)
 
 
@@ -118,30 +136,36 @@ def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
     return is_about_it or is_unfinished_check or (problem.cause is Cause.NOT_CONNECTED and bool(has_same_step))
 
 
-def _is_hold_for(problem: Problem, key: Problem, facts: Facts) -> bool:
+def _is_hold_for(problem: Problem, key_problem: Problem, facts: Facts) -> bool:
+    """Return whether `problem` is a hold (a block on deletions) that was set because of the key's problem."""
     if problem.cause is not Cause.HELD:
         return False
-    since = key.sync_finding.since if key.sync_finding else None
+    since = key_problem.sync_finding.since if key_problem.sync_finding else None
     return facts.actions.is_hold_for_keys or bool(since and problem.as_of and problem.as_of >= since)
 
 
 def during_repairs(
     problems: Iterable[Problem], now: datetime, running: Sequence[Plan] = (), *, is_checking: bool = False
 ) -> tuple[Problem, ...]:
-    """Return the problems for somebody who watches a repair, and has started these plans or its check.
+    """Return the problems as they are shown to an operator who is repairing the cluster.
 
-    One that lacks only its last check is in progress.
+    A repair whose step is under way is marked as running. A problem whose HSM is replaced, and that lacks only the
+    final check, becomes pending.
+
+    Args:
+        running: The plans that are running now.
+        is_checking: Whether a repair's sync check is running now.
     """
     actions = {step.action for plan in running for step in plan.steps}
-    running_verbs = [verb for action, verb in _VERBS.items() if action in actions]
+    running_verbs = [verb for action, verb in _COMMANDS_BY_ACTION.items() if action in actions]
     if is_checking:
         running_verbs.append("sync check")
-    shown = [_during_repair(problem, running_verbs, now) for problem in problems]
-    for cause in shown:
+    adjusted_problems = [_apply_repair_progress(problem, running_verbs, now) for problem in problems]
+    for cause in adjusted_problems:
         repair = cause.remedy.repair
         if repair and repair.title and (repair.is_running or repair.awaits_last_check):
-            return ranked(_link_to_repair(problem, cause) for problem in shown)
-    return ranked(shown)
+            return ranked(_link_to_repair(problem, cause) for problem in adjusted_problems)
+    return ranked(adjusted_problems)
 
 
 def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
@@ -155,7 +179,7 @@ def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
     return problem
 
 
-def _during_repair(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
+def _apply_repair_progress(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
     repair = problem.remedy.repair
     if repair and repair.is_done_by(*running_verbs):
         problem = replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_running=True)))

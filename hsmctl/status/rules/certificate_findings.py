@@ -1,4 +1,10 @@
-"""Judges the list of a cluster's certificates, and says which kinds were never read."""
+"""Reports for `status` the certificates of a cluster that have expired or expire soon.
+
+AWS reports the cluster's own certificates. The others (trust anchors, client certificates, certificates stored in the
+HSMs, and those of *integrations* such as nginx) need a login or a client host. So they come from *readings* that
+earlier commands have stored. A kind that was never read could expire unnoticed; it is named, with the command that
+reads it.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +22,13 @@ from hsmctl.state.rules.certificates import CertificateKind, CertificateReading,
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 
-_FIRST_TYPE = "hsm1.medium"
-"""It has neither mutual TLS nor certificate storage."""
+_HSM1_TYPE = "hsm1.medium"
+"""The HSM type that has neither mutual TLS nor certificate storage."""
 
 
 def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
     """Return the cluster's own certificates and those that earlier commands have read, the first to expire first."""
-    own = [
+    cluster_certificates = [
         ListedCertificate(
             kind=CertificateKind.CLUSTER,
             name=expiry.what,
@@ -32,9 +38,13 @@ def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
         )
         for expiry in value_or(facts.expiries, ())
     ]
-    of_other_clusters = facts.context_clients - facts.clients
-    readings = (reading for reading in _readings(facts).values() if reading.host not in of_other_clusters)
-    return tuple(sorted((*own, *list_certificates(readings, facts.at)), key=lambda listed: listed.expires))
+    hosts_of_other_clusters = facts.context_clients - facts.clients
+    readings = (reading for reading in _readings(facts).values() if reading.host not in hosts_of_other_clusters)
+    return tuple(
+        sorted(
+            (*cluster_certificates, *list_certificates(readings, facts.at)), key=lambda certificate: certificate.expires
+        )
+    )
 
 
 def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
@@ -44,7 +54,7 @@ def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
     readings = _readings(facts)
     complete = {source for source, reading in readings.items() if reading.is_complete}
     kinds = []
-    if facts.cluster.hsm_type != _FIRST_TYPE:
+    if facts.cluster.hsm_type != _HSM1_TYPE:
         anchors = readings.get((CertificateKind.ANCHOR, ""))
         if (CertificateKind.ANCHOR, "") not in complete:
             kinds.append(CertificateKind.ANCHOR)
@@ -80,11 +90,11 @@ def kinds_text(kinds: Iterable[CertificateKind]) -> str:
 
 
 def of_certificates(facts: Facts) -> Iterator[Problem]:
-    """Report the certificates that have expired or expire soon; if there is none, the next expiry."""
+    """Yield a problem for each certificate that has expired or expires soon, or else the next expiry as OK."""
     in_use = [certificate for certificate in known_certificates(facts) if certificate.is_in_use]
     expiring = [certificate for certificate in in_use if certificate.needs_renewal]
     for certificate in expiring:
-        yield _of_expiring(certificate, facts)
+        yield _expiry_problem(certificate, facts)
     if in_use and not expiring and isinstance(facts.expiries, Ok):
         first = in_use[0]
         day = f"{first.expires:%Y-%m-%d}"
@@ -101,12 +111,12 @@ def of_certificates(facts: Facts) -> Iterator[Problem]:
 
 
 def _readings(facts: Facts) -> dict[tuple[CertificateKind, str], CertificateReading]:
-    """Return the stored readings, and those of this run's client host, which may have come later."""
+    """Return the newest reading of each kind and host, from the stored ones and those made in this run."""
     read_now = facts.coverage.value.certificate_notes if isinstance(facts.coverage, Ok) else ()
     return certificate_readings((*facts.observations, *read_now))
 
 
-def _of_expiring(certificate: ListedCertificate, facts: Facts) -> Problem:
+def _expiry_problem(certificate: ListedCertificate, facts: Facts) -> Problem:
     day = f"{certificate.expires:%Y-%m-%d}"
     if certificate.standing is CertificateStanding.EXPIRED:
         severity = StatusSeverity.CRITICAL
@@ -126,7 +136,7 @@ def _of_expiring(certificate: ListedCertificate, facts: Facts) -> Problem:
         discriminator=certificate.sha256 or None,
         as_of=certificate.read_at,
         measurement=_measurement(certificate, facts.at),
-        remedy=Remedy(suggestion=_renewal(certificate, facts)),
+        remedy=Remedy(suggestion=_renewal_advice(certificate, facts)),
     )
 
 
@@ -134,7 +144,8 @@ def _measurement(certificate: ListedCertificate, now: datetime) -> Measurement:
     return Measurement(value=(certificate.expires - now).total_seconds(), timestamp=certificate.expires)
 
 
-def _renewal(certificate: ListedCertificate, facts: Facts) -> Fix:
+def _renewal_advice(certificate: ListedCertificate, facts: Facts) -> Fix:
+    """Return the advice for renewing a certificate, or for dismissing it if its host is not in the settings."""
     cluster_id = facts.cluster.cluster_id
     host = certificate.host
     if host and host not in {*facts.clients, LOCAL}:
@@ -153,7 +164,7 @@ def _renewal(certificate: ListedCertificate, facts: Facts) -> Fix:
             configure = Command("client configure", host, cluster=cluster_id, options=options)
             return Fix(says=f"put a new certificate on {host}, and configure it", command=configure)
         case CertificateKind.STORED:
-            return _stored_renewal(certificate, cluster_id)
+            return _stored_renewal_advice(certificate, cluster_id)
         case CertificateKind.INTEGRATION:
             apply = Command(
                 "integration apply", certificate.name, cluster=None, options={"--host": host, "--cert": Blank("FILE")}
@@ -161,8 +172,8 @@ def _renewal(certificate: ListedCertificate, facts: Facts) -> Fix:
             return Fix(says="install a new certificate, or let a CA key issue it with --ca-key", command=apply)
 
 
-def _stored_renewal(certificate: ListedCertificate, cluster_id: str) -> Fix:
-    """Advise a renewal. Dismissing only ends the alarm, so it is named, but is not the next step."""
+def _stored_renewal_advice(certificate: ListedCertificate, cluster_id: str) -> Fix:
+    """Return the advice for a certificate in the HSMs. Dismissing only ends the alarm, so it comes second."""
     dismiss = Command("sync dismiss", certificate.short_fingerprint, cluster=cluster_id, options={"--reason": "unused"})
     options: dict[str, OptionValue] = {"--label": Blank("NEW_LABEL")}
     if certificate.key_id:

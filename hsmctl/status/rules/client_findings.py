@@ -1,4 +1,12 @@
-"""Findings about clients: their paths in the AWS configuration, their last probes and their own configuration."""
+"""Reports for `status` whether clients can use a cluster's HSMs; `cluster_status` calls these functions.
+
+There are three kinds of evidence. The analysis of the AWS network configuration is made in this run. The results of
+*probes* (real connection tests, by `net probe`) were stored by earlier commands. So were the problems with a host's SDK
+configuration, such as outdated HSM addresses.
+
+A stored problem becomes unknown after a day, because nobody has seen it since. A symptom is left out if its cause is
+reported: a failed probe of an unhealthy HSM is not a second problem.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +32,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
 
 def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
-    """Judge whether the AWS configuration lets clients reach the HSMs; no connection is made."""
-    for client, word in reach.verdicts.items():
-        verdict = NetVerdict(word)
+    """Yield a finding for each client: whether the AWS network configuration lets it reach the HSMs."""
+    for client, verdict_text in reach.verdicts.items():
+        verdict = NetVerdict(verdict_text)
         says = f"{_path_sentence(reach, client, verdict)} according to the network configuration"
         finding = Problem(
             topic=StatusTopic.REACH,
@@ -59,22 +67,25 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
             suggestion = Fix(command=check, says=f"see whether {client} serves another cluster")
             finding = replace(finding, remedy=replace(finding.remedy, suggestion=suggestion))
         yield finding
-        yield from _lost_links(reach, client, show_links)
+        yield from _lost_link_problems(reach, client, show_links)
 
 
-def _lost_links(reach: ClientReach, client: str, fix: Fix) -> Iterator[Problem]:
-    """Report lost redundancy on a path whose verdict has another cause, such as a firewall."""
+def _lost_link_problems(reach: ClientReach, client: str, fix: Fix) -> Iterator[Problem]:
+    """Yield a warning if a client has lost one of its redundant links, such as a VPN tunnel.
+
+    This is for paths whose verdict has another cause, such as a firewall, and so does not mention the link.
+    """
     links = reach.link_states.get(client, ())
     if links_verdict(links) is NetVerdict.DEGRADED:
         down = [link.name for link in links if link.state is LinkState.DOWN]
         names = down or [link.name for link in links if link.lacks_route]
-        trouble = "down" if down else "without a route"
+        state_text = "down" if down else "without a route"
         yield Problem(
             topic=StatusTopic.REACH,
             severity=StatusSeverity.WARNING,
             cause=Cause.LINK_DOWN if down else Cause.PATH,
             brief="link down" if down else "route missing",
-            says=f"{len(names)} of the {len(links)} links of {client} {trouble}: {some(names)}",
+            says=f"{len(names)} of the {len(links)} links of {client} {state_text}: {some(names)}",
             about=f"links {client}",
             client=client,
             remedy=Remedy(fix=fix),
@@ -115,7 +126,7 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
 
 
 def has_reached_all(facts: Facts, client: str) -> bool:
-    """Return whether the last probes of a client connected to every active HSM, and not long ago."""
+    """Return whether a client's last probes connected to every active HSM within the last day."""
     probes = [probe for probe in last_probes(facts) if probe.client == client]
     if not probes or any(probe.verdict is not NetVerdict.REACHABLE for probe in probes):
         return False
@@ -123,7 +134,7 @@ def has_reached_all(facts: Facts, client: str) -> bool:
 
 
 def last_probes(facts: Facts) -> list[PastProbe]:
-    """Return the last probes that connected not long ago, then those that failed, the worst last."""
+    """Return the latest probes: those that connected within the last day, then the failed ones, the worst last."""
     recent = (probe for probe in _current_probes(facts) if facts.at - probe.at <= RECENT)
     return [*(probe for probe in recent if probe.verdict is NetVerdict.REACHABLE), *reversed(failed_probes(facts))]
 
@@ -149,7 +160,10 @@ def _is_explained(probe: PastProbe, facts: Facts) -> bool:
 
 
 def of_addresses(facts: Facts) -> Iterator[Problem]:
-    """Report client hosts that are not configured for the current HSMs; with none of them no application starts."""
+    """Report the client hosts whose SDK configuration has outdated HSM addresses.
+
+    It is critical if a host is *stranded*: none of its addresses is valid, so no application can start there.
+    """
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):
         return  # the addresses are about to change
     if not existing_hsms(facts.cluster):
@@ -180,22 +194,23 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
 
 
 def check_fix(facts: Facts, client: str) -> Fix:
-    """Return the check of a host with a problem, and of the cluster's other hosts, which may have the same."""
+    """Return the `client check` for a host with a problem. It covers the cluster's other hosts too, if any."""
     hosts = () if facts.has_hosts_beside(client) else (client,)
     return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
 
 
 def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
-    """Report broken hosts that were skipped, unless the stored addresses or the check's failure name them.
+    """Report the broken client hosts that this run's check had to skip, unless another problem names them.
 
-    A host that may be stopped raises no alarm, just as if it came after the one that was used.
+    A host that may only be stopped raises no alarm if another host was used. It would not have been noticed either if
+    it came later in the settings.
     """
     if not isinstance(facts.coverage, Ok):
         return
     evidence = facts.coverage.value.evidence
     if EvidenceLevel.HOST in evidence.failures and not evidence.host:
         return
-    instead = f"; used {evidence.host}" if evidence.host else ""
+    substitute_note = f"; used {evidence.host}" if evidence.host else ""
     for host in evidence.skipped_hosts:
         if host.is_broken and not (host.is_stranded or (host.may_be_stopped and evidence.host)):
             yield Problem(
@@ -203,7 +218,7 @@ def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
                 severity=StatusSeverity.UNKNOWN,
                 cause=Cause.NOT_CONNECTED,
                 brief="host skipped",
-                says=f"client host {host.says}{instead}",
+                says=f"client host {host.says}{substitute_note}",
                 about=host.name,
                 client=host.name,
                 grade=None,
@@ -212,7 +227,10 @@ def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
 
 
 def of_availability(facts: Facts) -> Iterator[Problem]:
-    """Report the client hosts that refuse every key; a second HSM ends that."""
+    """Report the client hosts that refuse every key because the cluster has only one HSM.
+
+    The SDK's key availability check requires each key on two HSMs, so the problem ends once there is a second.
+    """
     if len(facts.cluster.active_hsms) != 1:
         return
     for open_problem in facts.open_problems:

@@ -1,4 +1,10 @@
-"""The values that hsmctl publishes to CloudWatch for each cluster, and the alarms on them."""
+"""Defines the three metrics that hsmctl publishes to CloudWatch for each cluster, and the alarms on them.
+
+`Level` is the worst problem as a Nagios state (0 ok, 1 warning, 2 critical, 3 unknown). `DifferingKeys` counts the
+problems with keys that differ between HSMs. `KeyCheckAge` is the time since all keys were last listed. `metrics serve`
+and `metrics write` send the values, and `metrics rules --sns-topic` prints the alarms. Missing data raises an alarm, so
+an exporter that has stopped is noticed.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +21,7 @@ from hsmctl.status.rules.status import ClusterStatus
 
 PERIOD_SECONDS = 300
 MOST_CLUSTERS = 500 // 3
-"""A CloudFormation template holds 500 resources."""
+"""The most clusters in a template: CloudFormation allows 500 resources, and each cluster has three alarms."""
 LARGEST_DIRECT_TEMPLATE = 51_200
 """In bytes; CloudFormation takes a larger template only from S3."""
 _LEVEL = "Level"
@@ -33,7 +39,7 @@ class _Alarm:
 
 
 def metric_data(status: ClusterStatus) -> Iterator[dict[str, Any]]:
-    """The values of a cluster as PutMetricData takes them. An unknown age is left out, which raises its alarm."""
+    """Yield a cluster's values as PutMetricData takes them. An unknown age is left out, which raises its alarm."""
     problems = status.problems
     if not needs_key_check(status.cluster):
         problems = tuple(problem for problem in problems if not is_unchecked(problem))
@@ -47,7 +53,12 @@ def metric_data(status: ClusterStatus) -> Iterator[dict[str, Any]]:
 
 
 def alarm_template(cluster_ids: Sequence[str], topic_arn: str, sync_max_age: float, runbook: str) -> dict[str, Any]:
-    """A CloudFormation template with the alarms of these clusters."""
+    """Return a CloudFormation template with the alarms of these clusters.
+
+    Args:
+        sync_max_age: The seconds without a listing of all keys after which that raises an alarm.
+        runbook: The URL or command that each alarm's description refers to.
+    """
     alarms = (
         _Alarm(_LEVEL, "A problem is critical, or something cannot be checked", int(Level.CRITICAL), 3),
         _Alarm(_DIFFERING, "Keys differ between HSMs", 1, 2),

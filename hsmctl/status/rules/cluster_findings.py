@@ -1,4 +1,10 @@
-"""Findings from DescribeClusters: state, HSMs, zones and type (user guide, life cycle)."""
+"""Judges for `status` what DescribeClusters says of a cluster: its state, HSMs, zones and HSM type.
+
+`cluster_status` calls these functions. Each gives `Problem` values, which with the severity OK stand for a check that
+passed. The numbers of HSMs and zones are compared with the *intended size*, the settings `min_hsms` and `min_azs`. A
+*parked* cluster is one whose HSMs were all deleted on purpose, so that its keys exist only in a backup. For the states,
+see "life cycle" in the CloudHSM user guide.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +27,7 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 HSM1 = "hsm1.medium"
 HSM1_ENDS = datetime(2026, 3, 31, tzinfo=UTC)
 """End of support of hsm1.medium (user guide, deprecation notifications)."""
-_UNKNOWN_STATE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
+_UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
 
 
 def of_state(cluster: Cluster) -> Problem:
@@ -60,12 +66,15 @@ def of_state(cluster: Cluster) -> Problem:
             ),
         )
     if finding.severity is StatusSeverity.UNKNOWN:
-        return replace(finding, remedy=Remedy(suggestion=_UNKNOWN_STATE))
-    return replace(finding, remedy=Remedy(suggestion=_wait(cluster)))
+        return replace(finding, remedy=Remedy(suggestion=_UNKNOWN_STATE_ADVICE))
+    return replace(finding, remedy=Remedy(suggestion=_wait_advice(cluster)))
 
 
 def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
-    """Advise continuing the work that was begun on a cluster that is not yet activated."""
+    """Adapt the advice for a cluster that is not yet activated to the work that was already begun on it.
+
+    That is to resume an interrupted operation, or to continue an initialization that waits for an offline CA.
+    """
     cluster = facts.cluster
     if not cluster.state.awaits_activation:
         return state_finding
@@ -86,7 +95,7 @@ def _with_message(sentence: str, message: str) -> str:
     return sentence
 
 
-def _wait(cluster: Cluster) -> Fix:
+def _wait_advice(cluster: Cluster) -> Fix:
     return Fix(command=Command("timeline", cluster=cluster.cluster_id), says="wait, or see who started the change")
 
 
@@ -102,7 +111,7 @@ def of_parking(cluster: Cluster, parking: Parking, *, has_client_hosts: bool) ->
         remedy=Remedy(fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options=options))),
     )
     for hsm in existing_hsms(cluster):
-        yield _of_inactive_hsm(cluster, hsm)
+        yield _inactive_hsm_problem(cluster, hsm)
     if not parking.risk:
         return
     problem = Problem(
@@ -120,7 +129,7 @@ def of_parking(cluster: Cluster, parking: Parking, *, has_client_hosts: bool) ->
 
 
 def of_restore_test(cluster: Cluster) -> Problem:
-    """Return the only finding about the temporary cluster of a restore test, which judges that cluster itself."""
+    """Return the only finding about the temporary cluster of a restore test; the test itself checks that cluster."""
     return Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.PENDING,
@@ -135,7 +144,7 @@ def of_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
     """Judge the state of each HSM, and whether enough of them work."""
     for hsm in cluster.hsms:
         if hsm.state is not HsmState.ACTIVE:
-            yield _of_inactive_hsm(cluster, hsm)
+            yield _inactive_hsm_problem(cluster, hsm)
     if not cluster.state.in_service:
         return
     active = cluster.active_hsms
@@ -171,7 +180,7 @@ def of_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
         yield Problem(topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="active", says=says)
 
 
-def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
+def _inactive_hsm_problem(cluster: Cluster, hsm: Hsm) -> Problem:
     words = hsm.state.replace("_", " ")
     problem = Problem(
         topic=StatusTopic.HSM,
@@ -181,18 +190,18 @@ def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
         says=_with_message(f"{hsm.hsm_id}: {words}", hsm.message),
         about=hsm.hsm_id,
         hsms=(hsm.hsm_id,),
-        remedy=Remedy(suggestion=_wait(cluster)),
+        remedy=Remedy(suggestion=_wait_advice(cluster)),
     )
     if hsm.state is HsmState.DEGRADED:
         says = _with_message(f"{hsm.hsm_id} is degraded", hsm.message)
         return replace(problem, brief="HSM degraded", says=says)
     if problem.severity is StatusSeverity.UNKNOWN:
-        return replace(problem, remedy=Remedy(suggestion=_UNKNOWN_STATE))
+        return replace(problem, remedy=Remedy(suggestion=_UNKNOWN_STATE_ADVICE))
     return problem
 
 
 def of_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
-    """Judge whether the HSMs are in enough AZs. An unintended single HSM is left to `of_hsms`."""
+    """Judge whether the HSMs are in enough AZs. An unintended single HSM is left to `judge_hsms`."""
     zones = cluster.active_zones
     lacks_second_hsm = len(cluster.active_hsms) == 1 and size.hsms > 1
     if not cluster.state.in_service or not zones or lacks_second_hsm:
@@ -210,10 +219,13 @@ def of_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
 
 
 def of_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
-    """End of support of hsm1, and the rollback deadline of a migration (user guide, hsm1-to-hsm2-migration)."""
+    """Report the end of support of hsm1.medium, or the rollback deadline of a migration to another type.
+
+    See "hsm1-to-hsm2-migration" in the CloudHSM user guide.
+    """
     if cluster.rollback_until is None:
         if cluster.hsm_type == HSM1:
-            yield _of_hsm1(cluster, now)
+            yield _hsm1_problem(cluster, now)
     elif now < cluster.rollback_until:
         migrated = sum(hsm.hsm_type != HSM1 for hsm in cluster.hsms)
         time_left = duration(cluster.rollback_until - now)
@@ -228,7 +240,7 @@ def of_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
         )
 
 
-def _of_hsm1(cluster: Cluster, now: datetime) -> Problem:
+def _hsm1_problem(cluster: Cluster, now: datetime) -> Problem:
     problem = Problem(
         topic=StatusTopic.TYPE,
         severity=StatusSeverity.WARNING,

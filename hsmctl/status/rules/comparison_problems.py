@@ -1,4 +1,9 @@
-"""The problems of a comparison of HSMs or tokens that were read one by one."""
+"""Turns a comparison of keys into problems that the terminal UI lists with those of `status`.
+
+The input is the `Report` of a sync check that read each *replica* (an HSM or a PKCS#11 token) separately. It is a table
+with a row for each key, and a `Cell` for that key's state on each replica. Keys whose worst cell is the same make one
+problem, as in "hsm-b lacks keys a, b and 40 more".
+"""
 
 from __future__ import annotations
 
@@ -14,13 +19,14 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 
-_KINDS = {
+_SEVERITY_AND_CAUSE = {
     Cell.MISSING: (StatusSeverity.CRITICAL, Cause.MISSING),
     Cell.DIFFERENT: (StatusSeverity.CRITICAL, Cause.DIFFERS),
     Cell.ATTRIBUTES: (StatusSeverity.WARNING, Cause.DIFFERS),
     Cell.CHANGING: (StatusSeverity.PENDING, Cause.CHANGING),
     Cell.HEALING: (StatusSeverity.PENDING, Cause.CHANGING),
 }
+"""The severity and the cause for each state in which a key differs."""
 _VERBS = {
     Cell.MISSING: ("lacks", "lack"),
     Cell.DIFFERENT: ("has a different key value for", "have different key values for"),
@@ -28,11 +34,11 @@ _VERBS = {
     Cell.CHANGING: ("may differ in", "may differ in"),
     Cell.HEALING: ("is still receiving", "are still receiving"),
 }
-"""For one HSM or token, and for several."""
-_NAMED = 2
+"""The verb for each state, for one HSM or token and for several."""
+_MOST_NAMED = 2
 """The most keys, HSMs or tokens that a sentence names."""
 _ERRNO = re.compile(r"\[Errno -?\d+\] ")
-"""Begins the operating system's errors; the text after it says the same."""
+"""Matches the number before an error of the operating system; the text after it says the same."""
 _WAIT = Fix(command=Command("sync check", cluster=SAME_CLUSTER), says="wait a minute, then check again")
 _KEEP_COPIES = Fix(
     command=Command("sync check", cluster=SAME_CLUSTER),
@@ -49,19 +55,23 @@ def comparison_problems(report: Report) -> tuple[Problem, ...]:
     rows_by_cell: dict[Cell, list[ComparedKey]] = {}
     for row in (*report.differences, *report.unsettled):
         rows_by_cell.setdefault(row.worst, []).append(row)
-    differences = (_of_difference(cell, rows, names) for cell, rows in rows_by_cell.items())
-    return *differences, *_of_unreadable(report)
+    differences = (_difference_problem(cell, rows, names) for cell, rows in rows_by_cell.items())
+    return *differences, *_unreadable_problems(report)
 
 
-def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]) -> Problem:
-    """Return a difference with the HSM first, as in `hsm-b lacks key db-kek`."""
+def _difference_problem(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]) -> Problem:
+    """Return the problem for the keys whose worst state is `cell`, as in "hsm-b lacks key db-kek".
+
+    Args:
+        names: The names of the replicas, in the order of each row's cells.
+    """
     affected = sorted(
         {name for row in rows for name, hsm_cell in zip(names, row.cells, strict=True) if hsm_cell is cell}
     )
     singular, plural = _VERBS[cell]
     verb = singular if len(affected) == 1 else plural
     noun = "key" if len(rows) == 1 else "keys"
-    severity, cause = _KINDS[cell]
+    severity, cause = _SEVERITY_AND_CAUSE[cell]
     suggestion = _WAIT if cause is Cause.CHANGING else _KEEP_COPIES
     return Problem(
         topic=StatusTopic.KEYS,
@@ -75,7 +85,8 @@ def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]
     )
 
 
-def _of_unreadable(report: Report) -> Iterator[Problem]:
+def _unreadable_problems(report: Report) -> Iterator[Problem]:
+    """Yield a problem for each reason why replicas could not be read, except for those that are absent."""
     errors_by_reason: dict[str, dict[str, HsmctlError]] = {}
     for reading in report.unreadable:
         if not reading.replica.absent and isinstance(reading.outcome, Failed):
@@ -108,7 +119,7 @@ def reason_of(error: HsmctlError) -> str:
 
 
 def _names_text(names: Sequence[str]) -> str:
-    text = ", ".join(names[:_NAMED])
-    if len(names) > _NAMED:
-        text += f" and {len(names) - _NAMED} more"
+    text = ", ".join(names[:_MOST_NAMED])
+    if len(names) > _MOST_NAMED:
+        text += f" and {len(names) - _MOST_NAMED} more"
     return text

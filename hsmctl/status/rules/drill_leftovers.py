@@ -1,4 +1,10 @@
-"""What unfinished drills left in AWS, by the tags of their temporary clusters."""
+"""Finds what unfinished restore tests have left in AWS, for `status` and `recovery clean`.
+
+A *drill* (restore test) restores a backup into a temporary cluster, checks it, and deletes that cluster and the backups
+that AWS takes of it. If the drill stops early, HSMs go on costing money, or backups with all keys remain. A temporary
+cluster is recognized by its tag. Once it is deleted, the drill's operation in the journal still tells which backups
+were its own.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +19,14 @@ from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.cluster.rules.actions import ClusterAction
 
 NOUN = "recovery"
+"""The command noun of the plans of drills."""
 TAG = DRILL_TAG
+"""The tag of a temporary cluster that has the id of its drill."""
 SOURCE_TAG = f"{DRILL_TAG}-of"
+"""The tag of a temporary cluster that has the id of the cluster whose backup is tested."""
 TEMPORARY = "temporary_cluster"
-"""The result with the new cluster's id. It is not `cluster_id`, so that the operation keeps its target."""
+"""The name of the step result that has the temporary cluster's id. It is not `cluster_id`, because that result would
+make the temporary cluster the operation's target."""
 LONGEST_DRILL = timedelta(hours=3)
 """A younger temporary cluster may belong to a drill that another machine is running."""
 
@@ -27,7 +37,12 @@ def is_being_tested(cluster: Cluster, now: datetime) -> bool:
 
 
 def own_backups(backups: Iterable[Backup], temporary: str, restored: str) -> list[Backup]:
-    """Return the undeleted backups that AWS took of a temporary cluster; never the one that was restored."""
+    """Return the undeleted backups that AWS took of a temporary cluster.
+
+    Args:
+        temporary: The id of that cluster.
+        restored: The id of the backup that was restored into it, which is never returned.
+    """
     deleted = (BackupState.DELETED, BackupState.PENDING_DELETION)
     existing = (backup for backup in backups if backup.state not in deleted)
     return [backup for backup in existing if backup.cluster_id == temporary and backup.backup_id != restored]
@@ -39,11 +54,14 @@ class DrillLeftover:
 
     cluster_id: str
     drill: str
+    """The id of the drill that created it."""
     source: str
+    """The id of the cluster whose backup was tested."""
     backup: str
+    """The id of the backup that was restored."""
     hsms: int = 0
     operation: Operation | None
-    """Its drill, if the journal has it."""
+    """The drill's operation; None if the journal does not have it."""
 
     @property
     def resume(self) -> str:

@@ -1,7 +1,12 @@
-"""One event for each action. Adding an HSM leaves a dozen in the journal, CloudTrail and the audit log.
+"""Condenses a cluster's timeline for the terminal UI, so that each action is one event.
 
-Nothing is dropped: the others become its parts, and an alarm among them makes it an alarm, unless it is an operation
-that has finished. What failed stays by itself. What applications do all day is no alarm.
+Adding an HSM leaves a dozen events in hsmctl's journal, CloudTrail and the audit log. They are joined into one, of
+which they become the `parts`; nothing is dropped. An alarm among the parts makes the action an alarm, unless it is an
+operation of hsmctl that has finished. A failed call is not joined to others.
+
+The sources share no ids, so events are matched by time, caller and subject. What applications do all day, such as
+deleting a key that they made a minute ago, is downgraded from an alarm to a change. Names that begin with `CN_` are
+opcodes of the audit log; `CN_TOMBSTONE_OBJECT` deletes a key.
 """
 
 from __future__ import annotations
@@ -22,10 +27,10 @@ _SETUP_SPAN = timedelta(minutes=30)
 _STEP_SPAN = timedelta(seconds=30)
 """How long before a step's record in the journal its request may have been made."""
 _SHORT_LIFE = timedelta(hours=1)
-"""How long before a period the routine keys of applications are taken to have been made, at most."""
+"""The longest lifetime that is assumed for an application's routine key whose creation is before the period."""
 _NEW_HSM = ("CreateHsm",)
 _NEW_KEY = ("CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_DERIVE_KEY", "CN_CREATE_OBJECT")
-_FOLLOWS: Mapping[str, Sequence[str]] = {
+_CAUSES_BY_FOLLOW_UP: Mapping[str, Sequence[str]] = {
     "CreateNetworkInterface": _NEW_HSM,
     "DeleteNetworkInterface": ("DeleteHsm",),
     "CreateSecurityGroup": ("CreateCluster",),
@@ -36,24 +41,30 @@ _FOLLOWS: Mapping[str, Sequence[str]] = {
     "CN_CERT_AUTH_STORE_CERT": ("InitializeCluster",),
     "CN_BACKUP_END": ("CN_BACKUP_BEGIN",),
 }
-"""What CloudHSM does by itself, and the events after which it does so."""
+"""For each event that CloudHSM causes by itself, the events after which it does so."""
 _KEY_CHANGES = frozenset({*_NEW_KEY, "CN_TOMBSTONE_OBJECT", "CN_MODIFY_OBJECT", "CN_SHARE_OBJECT"})
 KEY_GENERATED = "key-generated"
-"""The journal's record of a new key, which has its label. The audit log has only its handle."""
+"""The kind of the journal's record of a new key. It has the key's label; the audit log has only its handle."""
 
 
 def actions(events: Sequence[TimelineEvent], operations: Iterable[Operation], since: datetime) -> list[TimelineEvent]:
-    """Join the events of each action of a period. Both lists are sorted from old to new."""
+    """Return one event for each action, oldest first.
+
+    Args:
+        events: The events of a period, oldest first.
+        operations: hsmctl's operations; the events that one of them caused are joined.
+        since: The start of the period.
+    """
     routine = {*_routine_deletions(events, since), *_single_failed_logins(events)}
-    weighed = [replace(event, weight=Importance.CHANGE) if event in routine else event for event in events]
-    joined = _with_labelled_keys(_with_follow_ups(weighed))
+    reweighted_events = [replace(event, weight=Importance.CHANGE) if event in routine else event for event in events]
+    joined = _with_labelled_keys(_with_follow_ups(reweighted_events))
     for operation in operations:
         joined = _with_operation(joined, operation)
     return sorted(joined, key=lambda event: event.at)
 
 
 def with_parts(event: TimelineEvent, parts: Iterable[TimelineEvent]) -> TimelineEvent:
-    """The event as an action that these events are part of."""
+    """Return `event` as an action that consists of `parts`. It is an alarm if any of them is."""
     all_parts = sorted((single for part in parts for single in part.parts or (part,)), key=lambda part: part.at)
     weight = event.weight
     if any(part.weight is Importance.ALARM for part in all_parts):
@@ -62,30 +73,36 @@ def with_parts(event: TimelineEvent, parts: Iterable[TimelineEvent]) -> Timeline
 
 
 def _routine_deletions(events: Sequence[TimelineEvent], since: datetime) -> list[TimelineEvent]:
-    """The deletions of keys that were made in the period, and those of their kind that were made just before it."""
-    made_at: dict[str, datetime] = {}
+    """Return the deletions of short-lived keys, which are no reason for an alarm.
+
+    These are the keys that were also created in the period. If such keys lived for up to 5 minutes, say, deletions in
+    the period's first 5 minutes count too, because their keys were probably created just before it.
+    """
+    created_at: dict[str, datetime] = {}
     lifetimes: dict[TimelineEvent, timedelta] = {}
-    of_older_keys = []
+    older_key_deletions = []
     for event in events:
         if event.failed or not event.is_about_key:
             continue
         if event.what in _NEW_KEY:
-            made_at[event.subject] = event.at
-        elif event.what == "CN_TOMBSTONE_OBJECT" and event.subject in made_at:
-            lifetimes[event] = event.at - made_at[event.subject]
+            created_at[event.subject] = event.at
+        elif event.what == "CN_TOMBSTONE_OBJECT" and event.subject in created_at:
+            lifetimes[event] = event.at - created_at[event.subject]
         elif event.what == "CN_TOMBSTONE_OBJECT":
-            of_older_keys.append(event)
+            older_key_deletions.append(event)
     usual_life = min(_SHORT_LIFE, max(lifetimes.values(), default=timedelta()))
-    return [*lifetimes, *(event for event in of_older_keys if event.at < since + usual_life)]
+    return [*lifetimes, *(event for event in older_key_deletions if event.at < since + usual_life)]
 
 
 def _single_failed_logins(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
+    """Return the failed logins of the users who failed only once, which is no reason for an alarm."""
     failures = [event for event in events if event.what == "CN_LOGIN" and event.failed]
     counts = Counter(event.who for event in failures)
     return [event for event in failures if counts[event.who] == 1]
 
 
 def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
+    """Join what CloudHSM did by itself, such as creating a network interface, to the event that caused it."""
     causes: list[TimelineEvent] = []
     follow_ups: defaultdict[int, list[TimelineEvent]] = defaultdict(list)
     latest: dict[tuple[str, str], int] = {}
@@ -107,10 +124,13 @@ def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
 
 
 def _cause_kinds(event: TimelineEvent) -> list[tuple[str, str]]:
-    """The kinds of event that this one may follow from; none if it failed or a person made the call."""
+    """Return the name and subject of each event that may have caused this one.
+
+    There is none if this event failed, or is a call to AWS that CloudHSM did not make itself.
+    """
     if event.failed or not (event.source is EventSource.AUDIT or event.by_cloudhsm):
         return []
-    kinds = _FOLLOWS.get(event.what, ())
+    kinds = _CAUSES_BY_FOLLOW_UP.get(event.what, ())
     subject = event.subject if kinds is _NEW_KEY else ""
     return [(kind, subject) for kind in kinds]
 
@@ -130,6 +150,7 @@ def _with_labelled_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
 
 
 def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[TimelineEvent]:
+    """Replace the records of an operation, and the events that it caused, by one action."""
     records = [
         event for event in events if event.source is EventSource.JOURNAL and event.reference == operation.operation_id
     ]
@@ -147,7 +168,11 @@ def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[T
 
 
 def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[TimelineEvent]) -> bool:
-    """Whether a step of the operation caused the event, judging by its time, its caller and its subject."""
+    """Return whether a step of the operation caused the event, judging by its time, caller and subject.
+
+    Args:
+        records: The operation's own events from the journal, oldest first.
+    """
     if event.failed or not records[0].at - SAME_EVENT_SPAN <= event.at <= records[-1].at + SAME_EVENT_SPAN:
         return False
     if not any(-SAME_EVENT_SPAN <= record.at - event.at <= _STEP_SPAN for record in records):

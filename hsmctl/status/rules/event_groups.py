@@ -1,4 +1,8 @@
-"""Repeated events as one line, for the commands and the UI: `39 × key generated`."""
+"""Groups repeated events of a timeline into one line, such as `39 × key generated`.
+
+An application that creates many keys fills the HSMs' audit logs with similar entries, which would hide the other
+events. `hsmctl timeline` and the terminal UI both group them with this module.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +16,11 @@ from hsmctl.status.rules.timeline import EventSource
 
 
 class GroupableEvent(Protocol):
-    """What tells events apart; timeline events and output rows both have it."""
+    """The fields by which events are grouped. Both `TimelineEvent` and the command's output rows have them."""
 
     @property
     def source(self) -> str:
-        """Where it comes from."""
+        """Where it comes from: CloudTrail, the network's events, an audit log or the journal."""
 
     @property
     def what(self) -> str:
@@ -28,15 +32,15 @@ class GroupableEvent(Protocol):
 
     @property
     def on(self) -> Sequence[str]:
-        """What it is about."""
+        """The ids of the HSMs, network interfaces or clusters that it is about."""
 
     @property
     def weight(self) -> str:
-        """How important it is."""
+        """Its importance: alarm, change or session."""
 
     @property
     def failed(self) -> str | None:
-        """Why it did not succeed."""
+        """Why it failed; empty or None if it succeeded."""
 
 
 Event = TypeVar("Event", bound=GroupableEvent)
@@ -51,32 +55,33 @@ class EventGroup(Generic[Event]):
 
     @property
     def first(self) -> Event:
-        """The oldest."""
+        """The oldest event of the group."""
         return self.members[0]
 
     @property
     def kind(self) -> str:
-        """Name of this kind of event."""
+        """The kind of its events in words, such as "key generated" for the opcode."""
         return OPCODES.get(self.first.what, self.first.what)
 
 
 def folded(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
-    """Group consecutive events of the same kind and user on the same HSMs, oldest first.
+    """Yield the events in groups, oldest first. Only entries of the HSMs' audit logs are grouped.
 
-    Only the HSMs' audit logs have such series.
+    Within a run of entries with the same HSMs, importance and result, those of one kind and user make a group even if
+    they alternate. So "generate, delete, generate, delete" gives two groups.
     """
     for _, run in groupby(events, key=lambda event: (event.source, event.on, event.weight, event.failed)):
-        alike: dict[tuple[str, str | None], list[Event]] = {}
+        events_by_kind: dict[tuple[str, str | None], list[Event]] = {}
         for number, event in enumerate(run):
             kind = event.what
             if event.source != EventSource.AUDIT:
                 kind = str(number)  # a group of its own
-            alike.setdefault((kind, event.who), []).append(event)
-        yield from (EventGroup(tuple(members)) for members in alike.values())
+            events_by_kind.setdefault((kind, event.who), []).append(event)
+        yield from (EventGroup(tuple(members)) for members in events_by_kind.values())
 
 
 def where(on: Sequence[str]) -> str:
-    """What an event is about: one name, or the number of HSMs."""
+    """Return a short name for the resources of an event: one id, or the number of HSMs if there are several."""
     hsms = [name for name in on if name.startswith("hsm-")]
     if len(hsms) > 1:
         return f"{len(hsms)} HSMs"

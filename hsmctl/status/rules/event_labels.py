@@ -1,4 +1,9 @@
-"""Gives the keys in events of the audit logs their labels."""
+"""Adds key labels to the audit log events of a timeline.
+
+An HSM's audit log names a key only by its handle, such as `0x1c0007`. Earlier key listings on this machine have stored
+which label each handle had. A handle can be used again after its key is deleted, so the creations and deletions among
+the events decide whether a listed label applies at an event's time.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +18,16 @@ from hsmctl.status.rules.timeline import Importance, TimelineEvent
 from hsmctl.sync.rules.key_labels import ListedLabel, label_at
 
 
-def with_labels(events: Sequence[TimelineEvent], known: Iterable[ListedLabel]) -> Iterator[TimelineEvent]:
-    """Yield the events of all HSMs, each with the label of its key if a listing has shown it."""
-    known_by_subject = defaultdict(list)
-    for listed in known:
-        known_by_subject[f"{listed.handle:#x}"].append(listed)
+def with_labels(events: Sequence[TimelineEvent], listed_labels: Iterable[ListedLabel]) -> Iterator[TimelineEvent]:
+    """Yield the events, each with the label of its key if that is known.
+
+    Args:
+        events: The events of all HSMs, because only one of them may have logged a creation or deletion.
+        listed_labels: The handles and labels that key listings have shown.
+    """
+    labels_by_handle = defaultdict(list)
+    for listed in listed_labels:
+        labels_by_handle[f"{listed.handle:#x}"].append(listed)
     creations: defaultdict[str, list[datetime]] = defaultdict(list)
     deletions: defaultdict[str, list[datetime]] = defaultdict(list)
     for event in events:
@@ -29,7 +39,7 @@ def with_labels(events: Sequence[TimelineEvent], known: Iterable[ListedLabel]) -
         subject = event.subject
         label = ""
         if event.is_about_key and event.weight is not Importance.SESSION:
-            label = printable(label_at(event.at, known_by_subject[subject], creations[subject], deletions[subject]))
+            label = printable(label_at(event.at, labels_by_handle[subject], creations[subject], deletions[subject]))
         yield _with_label(event, label)
 
 

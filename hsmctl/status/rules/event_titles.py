@@ -1,4 +1,8 @@
-"""What an event of CloudTrail or an audit log is called where there is no room for API names and opcodes."""
+"""Gives events of CloudTrail and of the HSMs' audit logs short titles in plain words, for the terminal UI.
+
+`CreateHsm` becomes "HSM added", and the opcode `CN_DELETE_USER` "user bob deleted". The title of a failure never reads
+as if the action had happened: it is "could not delete user bob".
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from collections.abc import Mapping
 
 from hsmctl.cluster.rules.audit_log import OPCODES, SUCCESS, AuditEntry
 
-_CALLS: Mapping[str, str] = {
+_CALL_TITLES: Mapping[str, str] = {
     "CreateCluster": "cluster created",
     "InitializeCluster": "cluster initialized",
     "ModifyCluster": "cluster settings changed",
@@ -34,15 +38,15 @@ _CALLS: Mapping[str, str] = {
     "RevokeSecurityGroupIngress": "inbound security group rule removed",
     "RevokeSecurityGroupEgress": "outbound security group rule removed",
 }
-_USER_COMMANDS: Mapping[str, tuple[str, str]] = {
+_USER_OPCODE_TITLES: Mapping[str, tuple[str, str]] = {
     "CN_CREATE_USER": ("crypto user {} created", "create crypto user {}"),
     "CN_CREATE_CO": ("admin {} created", "create admin {}"),
     "CN_CREATE_APPLIANCE_USER": ("appliance user {} created", "create appliance user {}"),
     "CN_DELETE_USER": ("user {} deleted", "delete user {}"),
     "CN_CHANGE_PSWD": ("password of {} changed", "change the password of {}"),
 }
-_COMMANDS: Mapping[str, tuple[str, str]] = {
-    **_USER_COMMANDS,
+_OPCODE_TITLES: Mapping[str, tuple[str, str]] = {
+    **_USER_OPCODE_TITLES,
     "CN_GENERATE_KEY": ("key {} generated", "generate key {}"),
     "CN_GENERATE_KEY_PAIR": ("key pair {} generated", "generate key pair {}"),
     "CN_CREATE_OBJECT": ("public key {} imported", "import public key {}"),
@@ -57,34 +61,34 @@ _COMMANDS: Mapping[str, tuple[str, str]] = {
     "CN_EXTRACT_MASKED_OBJECT_USER": ("key {} copied to another HSM", "copy key {} to another HSM"),
     "CN_INSERT_MASKED_OBJECT_USER": ("key {} copied from another HSM", "copy key {} from another HSM"),
 }
-"""The opcodes about a user or a key: what was done, and what was tried."""
+"""For each opcode about a user or key, the title if it succeeded, and the words after "could not"."""
 
 
 def call_title(operation: str, error: str) -> str:
-    """The title of a call of an AWS API. One that was refused is never told as done."""
+    """Return the title of a call to an AWS API. `error` is why it was refused; empty if it succeeded."""
     words = " ".join(re.findall(r"[A-Z]?[a-z0-9]+|[A-Z]+(?![a-z])", operation)).lower().replace("hsm", "HSM")
     if error:
         return f"could not {words}: {error}"
-    return _CALLS.get(operation, words)
+    return _CALL_TITLES.get(operation, words)
 
 
 def entry_subject(entry: AuditEntry) -> str:
-    """The key or the user that an entry of an audit log is about; empty if it names none."""
+    """Return the key handle in hex or the user name that an audit log entry is about; empty if it has neither."""
     if entry.handles:
         return f"{entry.handles[0]:#x}"
-    if entry.opcode in _USER_COMMANDS:
+    if entry.opcode in _USER_OPCODE_TITLES:
         return entry.user
     return ""
 
 
 def entry_title(entry: AuditEntry) -> str:
-    """The title of an entry of an audit log. A command that failed is never told as done."""
+    """Return the title of an audit log entry."""
     has_failed = entry.code != SUCCESS
-    if entry.opcode in _COMMANDS and (subject := entry_subject(entry)):
-        done, tried = _COMMANDS[entry.opcode]
+    if entry.opcode in _OPCODE_TITLES and (subject := entry_subject(entry)):
+        success_template, attempt_template = _OPCODE_TITLES[entry.opcode]
         if has_failed:
-            return f"could not {tried.format(subject)}"
-        return done.format(subject)
+            return f"could not {attempt_template.format(subject)}"
+        return success_template.format(subject)
     title = OPCODES.get(entry.opcode, f"HSM command {entry.opcode}")
     if not has_failed:
         return title

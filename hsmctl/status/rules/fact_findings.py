@@ -1,4 +1,12 @@
-"""Findings about health, key stores, backups, limits, holds and operations."""
+"""Judges for `status` a cluster's HSM health, KMS key stores, backups, limits, holds and interrupted operations.
+
+`cluster_status` calls each function with one of the facts that were read. Each yields `Problem` values, which with the
+severity OK stand for a check that passed. What is not known is never OK: an HSM without a health metric is unknown, not
+healthy.
+
+A *drill* is a restore test. A *hold* is an operator's mark that blocks deletions in the cluster. `Samples` are
+CloudWatch's values by HSM id, oldest first.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +39,7 @@ def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
     for hsm in cluster.active_hsms:
         series = samples.get(hsm.hsm_id)
         if not series:
-            yield _of_silent_hsm(cluster, hsm.hsm_id)
+            yield _missing_health_problem(cluster, hsm.hsm_id)
         elif series[-1].value > 0:
             yield Problem(
                 topic=StatusTopic.HSM,
@@ -56,7 +64,7 @@ def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
         )
 
 
-def _of_silent_hsm(cluster: Cluster, hsm_id: str) -> Problem:
+def _missing_health_problem(cluster: Cluster, hsm_id: str) -> Problem:
     advice = "a new HSM publishes metrics after some minutes; test whether it answers"
     return Problem(
         topic=StatusTopic.HSM,
@@ -73,12 +81,12 @@ def _of_silent_hsm(cluster: Cluster, hsm_id: str) -> Problem:
 
 def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Problem]:
     """Judge the KMS key stores that use the cluster, and whether it meets the requirements of KMS."""
-    linked = [store for store in stores if store.cluster_id == cluster.cluster_id]
-    if not linked:
+    cluster_stores = [store for store in stores if store.cluster_id == cluster.cluster_id]
+    if not cluster_stores:
         says = "no KMS key store uses the cluster"
         yield Problem(topic=StatusTopic.KMS, severity=StatusSeverity.OK, cause=Cause.NOT_USED, brief="none", says=says)
         return
-    yield from map(_of_key_store, linked)
+    yield from map(_judge_key_store, cluster_stores)
     zones = cluster.active_zones
     if len(zones) < 2:
         yield Problem(
@@ -90,7 +98,7 @@ def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Prob
         )
 
 
-def _of_key_store(store: KeyStore) -> Problem:
+def _judge_key_store(store: KeyStore) -> Problem:
     says = f"key store {store.name} is {store.state}"
     if store.error:
         says += f", {store.error}"
@@ -162,36 +170,37 @@ def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
 
 
 def of_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
-    """Open sessions against the limit; an HSM without a value is reported by the health check."""
+    """Judge the open sessions of the busiest HSM against the limit. `judge_health` reports HSMs without values."""
     counts = {hsm.hsm_id: int(samples[hsm.hsm_id][-1].value) for hsm in cluster.active_hsms if samples.get(hsm.hsm_id)}
     if counts:
         busiest = max(counts, key=counts.__getitem__)
-        yield _of_limit("sessions", counts[busiest], SESSIONS, where=f" on {busiest}")
+        yield _judge_limit("sessions", counts[busiest], SESSIONS, where=f" on {busiest}")
 
 
 def of_capacity(facts: Facts) -> Iterator[Problem]:
     """Judge how much of each limit of this HSM type is used; none of these limits can be raised."""
     if facts.cluster.hsms:
-        yield _of_hsm_limit(facts)
+        yield _judge_hsm_limit(facts)
     hsm_limits = limits(facts.cluster.hsm_type)
     counts = facts.coverage.value.evidence.counts if isinstance(facts.coverage, Ok) else {}
     total = max(counts.get(KEY_METRIC, {}).values(), default=None)
     asymmetric = count_asymmetric(facts.observations, total)
     has_own_limit = hsm_limits.asymmetric < hsm_limits.keys
     if total is not None:
-        finding = _of_limit("keys", total, hsm_limits.keys)
+        finding = _judge_limit("keys", total, hsm_limits.keys)
         if has_own_limit and asymmetric is None and is_nearly_full(total, hsm_limits.asymmetric):
             uncounted = f"asymmetric keys (limit {hsm_limits.asymmetric:,}) were not counted"
             finding = replace(finding, says=f"{finding.says}; {uncounted}")
         yield finding
     if has_own_limit and asymmetric and is_nearly_full(asymmetric.listed + asymmetric.unlisted, hsm_limits.asymmetric):
-        yield _of_asymmetric_limit(facts, asymmetric, hsm_limits.asymmetric)
+        yield _judge_asymmetric_limit(facts, asymmetric, hsm_limits.asymmetric)
     if free_users := counts.get(USER_METRIC):
-        yield _of_limit("users", hsm_limits.users - min(free_users.values()), hsm_limits.users)
+        yield _judge_limit("users", hsm_limits.users - min(free_users.values()), hsm_limits.users)
 
 
-def _of_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> Problem:
-    finding = _of_limit("asymmetric keys", count.listed, limit)
+def _judge_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> Problem:
+    """Judge the number of asymmetric keys. If it was counted over a day ago, a problem becomes unknown."""
+    finding = _judge_limit("asymmetric keys", count.listed, limit)
     if count.unlisted:
         finding = replace(finding, says=f"at least {finding.says}")
     if facts.at - count.at <= RECENT:
@@ -203,10 +212,10 @@ def _of_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> Pro
     return replace(finding, severity=StatusSeverity.UNKNOWN, remedy=replace(finding.remedy, fix=count_again))
 
 
-def _of_hsm_limit(facts: Facts) -> Problem:
-    """Judge the number of HSMs, which is no problem near the limit if so many are intended."""
+def _judge_hsm_limit(facts: Facts) -> Problem:
+    """Judge the number of HSMs. Being near the limit is no problem if `min_hsms` asks for that many."""
     count = len(facts.cluster.hsms)
-    finding = _of_limit("HSMs", count, HSMS)
+    finding = _judge_limit("HSMs", count, HSMS)
     in_order = replace(finding, severity=StatusSeverity.OK, cause=Cause.NONE, remedy=Remedy())
     if count > HSMS:  # the limit does not hold here, as in the lab
         measurement = replace(finding.measurement, usage=f"{count} HSMs")
@@ -221,7 +230,13 @@ def _of_hsm_limit(facts: Facts) -> Problem:
     return replace(finding, remedy=Remedy(suggestion=Fix(command=accept, says=says)))
 
 
-def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
+def _judge_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
+    """Judge the use of one limit.
+
+    Args:
+        what: The plural noun for what is counted, such as "keys".
+        where: Words to append to the numbers, such as " on hsm-a".
+    """
     percent = 100 * used // limit
     usage = f"{used:,} of {limit:,} {what}"
     finding = Problem(

@@ -1,4 +1,12 @@
-"""Facts about a cluster, as collected before they are evaluated."""
+"""Defines `Facts`: all that was read about one cluster, before any of it is judged.
+
+`StatusChecks` fills it from AWS, the settings and hsmctl's stored state, and `cluster_status` turns it into problems.
+Because reading and judging are apart, the terminal UI can replace one fact and judge again without asking AWS.
+
+A fact from outside is an `Outcome`: `Ok` with a value, or `Failed` with the error, which is reported as unknown. None
+means that it was not requested, and is not reported. An *observation* is the stored result of an earlier command, and a
+*sync check* compares the keys and users on the HSMs.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +42,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateExpiry:
-    """A certificate and its expiry time."""
+    """The expiry of one of the cluster's own certificates; `what` names it, such as `hsm` or `customer CA`."""
 
     what: str
     expires: datetime
@@ -42,14 +50,14 @@ class CertificateExpiry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Comparison:
-    """What this process found when it read the HSMs or tokens one by one."""
+    """The result of a sync check in which the terminal UI has read each HSM or token separately."""
 
     problems: tuple[Problem, ...]
     at: datetime | None
     """When it ended; None while the first one is running."""
     saw_every_key: bool
     stores_problems: bool
-    """Whether its problems are shown as they were stored, one for each key."""
+    """Whether the check also stored its problems, one for each key; those are then shown instead of `problems`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,12 +69,13 @@ class ClientReach:
     causes: Mapping[str, NetFinding] = field(default_factory=dict)
     """The finding behind each verdict other than reachable."""
     hsms: int = 0
+    """The number of HSMs whose paths were analysed."""
     reached: Mapping[str, int] = field(default_factory=dict)
     """How many of these HSMs each client reaches."""
     blocked: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The HSMs to which a path of each client is blocked."""
     unassigned: Sequence[str] = ()
-    """The blocked hosts that may serve another cluster, for all that is known."""
+    """The hosts that reach no HSM, and that may be meant for another cluster."""
     links: Mapping[str, str] = field(default_factory=dict)
     """What each client connects through, such as VPC peering."""
     link_states: Mapping[str, Sequence[Link]] = field(default_factory=dict)
@@ -80,46 +89,55 @@ class Facts:
     cluster: Cluster
     at: datetime
     size: IntendedSize = field(default_factory=IntendedSize)
+    """The numbers of HSMs and zones that the settings ask for."""
     section: ClusterSection = field(default_factory=lambda: ClusterSection(CLUSTER_ID))
-    """Where its own settings are written."""
+    """The section of the configuration for this cluster, which suggested `config set` commands name."""
     clients: frozenset[str] = frozenset()
-    """The names of the clients that the context gives the cluster."""
+    """The names of the clients that the settings assign to this cluster."""
     context_clients: frozenset[str] = frozenset()
-    """Those of all its clusters."""
+    """The names of the clients of all clusters in the context."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
     retired_users: frozenset[str] = frozenset()
     """The users who are meant to stay locked, in lower case."""
     accepted_users: frozenset[str] = frozenset()
-    """The crypto users whose keys it need not list."""
+    """The crypto users for whom the settings accept that their keys are only counted."""
     client_hosts: tuple[str, ...] = ()
-    """Those of the clients on which hsmctl can run programs."""
+    """The clients of this cluster on which hsmctl can run programs."""
     has_client_hosts: bool = False
     is_only_counted: bool = False
-    """Whether it has no client host, and its settings accept that."""
+    """Whether the cluster has no client host to list keys, and its settings accept that."""
     refused_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
-    """By user, where today's settings read a password that an earlier check found refused."""
+    """For each user whose password an earlier check found refused, where the settings read it now."""
     password_command: str = ""
-    """The command that lets checks list the keys that the last one has left out."""
+    """The command that stores the passwords which the last check lacked to list all keys."""
     price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)
+    """What the journal says hsmctl has already done to the cluster, such as adding an HSM or setting a hold."""
     unhealthy: Outcome[Samples] | None = None
+    """CloudWatch's HsmUnhealthy values by HSM."""
     new_hsms: frozenset[str] = frozenset()
     """The HSMs without metrics that are known to have just joined."""
     sessions: Outcome[Samples] | None = None
+    """CloudWatch's HsmSessionCount values by HSM."""
     coverage: Outcome[CoverageReport] | None = None
+    """This run's evidence on whether every HSM has every key and user: counts, and a client host's report."""
     stores: Outcome[Sequence[KeyStore]] | None = None
+    """The KMS key stores of the region, including those of other clusters."""
     backups: Outcome[Sequence[Backup]] | None = None
     drills: Outcome[Sequence[PastDrill]] | None = None
-    """The cluster's restore drills that passed or failed, newest first."""
+    """The cluster's restore tests that passed or failed, newest first."""
     expiries: Outcome[Sequence[CertificateExpiry]] | None = None
     reach: Outcome[ClientReach] | None = None
     hold: Outcome[Hold | None] | None = None
     operations: Outcome[Sequence[Operation]] | None = None
-    """All operations of the journal; read only for a cluster that may be parked, or waiting for an offline CA."""
+    """The operations in the journal's summary; needed for a cluster that may be parked or awaits an offline CA."""
     open_operations: Outcome[Sequence[str]] | None = None
+    """The ids of the cluster's interrupted operations."""
     memory: Outcome[Memory] | None = None
+    """The observations that earlier commands have stored."""
     journal_losses: Outcome[Sequence[str]] | None = None
+    """Warnings about damaged lines of the journal."""
     own_check: Failed | None = None
     """Why the last sync check of this process failed as a whole."""
     comparison: Comparison | None = None
@@ -128,22 +146,22 @@ class Facts:
 
     @property
     def observations(self) -> tuple[Observation, ...]:
-        """Return what is remembered, and the look of `coverage` if that came later or could not be stored."""
+        """The stored observations, followed by that of `coverage` if it came later or could not be stored."""
         memory = value_or(self.memory, Memory())
-        own_look = self.coverage.value.observation if isinstance(self.coverage, Ok) else None
-        if own_look and memory.position <= own_look.follows:
-            return *memory.observations, own_look
+        new_observation = self.coverage.value.observation if isinstance(self.coverage, Ok) else None
+        if new_observation and memory.position <= new_observation.follows:
+            return *memory.observations, new_observation
         return memory.observations
 
     @property
     def parking(self) -> Parking | None:
-        """Return how the cluster is parked; None unless it is known to be."""
+        """The details if the cluster's HSMs were all deleted on purpose; None unless that is known to be so."""
         backups = value_or(self.backups, None)
         return find_parking(self.cluster, self.size, value_or(self.operations, ()), backups, self.at)
 
     @property
     def open_problems(self) -> tuple[OpenProblem, ...]:
-        """Return what these observations leave open."""
+        """The stored problems that no later observation has closed."""
         return open_problems(self.observations, self.cluster, self.at)
 
     @property
@@ -153,7 +171,7 @@ class Facts:
 
     @property
     def situation(self) -> Situation:
-        """Return what the next steps depend on."""
+        """The facts from which `sync/rules/next_steps.py` decides the next step for each problem."""
         series = self.coverage.value.evidence.series if isinstance(self.coverage, Ok) else {}
         return Situation(
             cluster=self.cluster,
@@ -176,7 +194,11 @@ class Facts:
         return client in self.client_hosts and len(self.client_hosts) > 1
 
     def is_host_gone(self, client: str, seen_at: datetime) -> bool:
-        """Return whether a client is another cluster's, or unknown to the context and not looked at for a day."""
+        """Return whether a stored problem of a client no longer concerns this cluster.
+
+        That is so if the client now belongs to another cluster, or if the settings do not know it and `seen_at` is over
+        a day ago.
+        """
         if client in self.clients:
             return False
         return client in self.context_clients or self.at - seen_at > RECENT

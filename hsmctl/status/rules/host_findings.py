@@ -1,4 +1,9 @@
-"""Turns what a check of the client hosts has just found into problems."""
+"""Converts the results of the client check that `status --all` has just run into problems.
+
+That check gives a `ClientFinding` for each *component* of the Client SDK on each host (`cli`, the PKCS#11 library and
+so on) and each aspect (`what`), such as its addresses or its connection. Only causes are reported. If a host has wrong
+addresses, for example, its failure to connect is left out, and the same fault in three components is one problem.
+"""
 
 from __future__ import annotations
 
@@ -16,35 +21,42 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 _MAY_BE_INTENDED = (AVAILABILITY, TUNNEL)
-"""Warnings about these are no problem, because no setting could state that they are wanted."""
+"""Aspects whose warnings count as OK: they can be deliberate, and no setting could say so."""
 
 
 def read_hosts(facts: Facts) -> set[str]:
-    """Return the hosts that were just read; what is stored about their set-up says nothing new."""
+    """Return the hosts that were just checked successfully; stored problems with their set-up are outdated."""
     return {host for host, outcome in (facts.client_checks or {}).items() if isinstance(outcome, Ok)}
 
 
 def of_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[Problem]:
-    """Yield the problems of each host. That one of the `blocked_hosts` does not connect follows from its path."""
+    """Yield the problems of each checked host.
+
+    Args:
+        blocked_hosts: The hosts whose network path is blocked. That is already reported, so their failure to connect is
+            left out.
+    """
     for host, outcome in (facts.client_checks or {}).items():
         if isinstance(outcome, Failed):
-            yield _of_unread_host(facts, host, outcome.error)
+            yield _unchecked_host_problem(facts, host, outcome.error)
             continue
         findings = [finding for finding in outcome.value if finding.level is not FindingLevel.OK]
-        findings = [finding for finding in findings if finding.what != CERTIFICATE_EXPIRY]  # the list reports those
+        findings = [
+            finding for finding in findings if finding.what != CERTIFICATE_EXPIRY
+        ]  # certificate_findings.py has those
         if host in blocked_hosts or any(map(_explains_connection, findings)):
             findings = [finding for finding in findings if finding.what != "connection"]
-        yield from _of_findings(host, findings)
+        yield from _host_problems(host, findings)
 
 
-def follows_from_hosts(problem: Problem, facts: Facts, troubled_hosts: Collection[str]) -> bool:
-    """Return whether it only says that no host could be used, while each has just been found to have a problem."""
+def follows_from_hosts(problem: Problem, facts: Facts, hosts_with_problems: Collection[str]) -> bool:
+    """Return whether a problem only says that no client host was usable, while each has a problem of its own."""
     if facts.client_checks is None or problem.cause is not Cause.NOT_CONNECTED or problem.about != EvidenceLevel.HOST:
         return False
-    return {*facts.client_hosts} <= {*troubled_hosts}
+    return {*facts.client_hosts} <= {*hosts_with_problems}
 
 
-def _of_unread_host(facts: Facts, host: str, error: HsmctlError) -> Problem:
+def _unchecked_host_problem(facts: Facts, host: str, error: HsmctlError) -> Problem:
     check = Command("client check", host, cluster=facts.cluster.cluster_id)
     return replace(
         of_error(StatusTopic.REACH, f"client {host}", error),
@@ -55,13 +67,14 @@ def _of_unread_host(facts: Facts, host: str, error: HsmctlError) -> Problem:
 
 
 def _explains_connection(finding: ClientFinding) -> bool:
+    """Return whether a finding is a fault of `cloudhsm-cli` that would keep it from connecting."""
     if finding.component != "cli" or finding.what in ("connection", *_MAY_BE_INTENDED):
         return False
     return finding.level is FindingLevel.BAD or finding.what == "addresses"
 
 
-def _of_findings(host: str, findings: Sequence[ClientFinding]) -> Iterator[Problem]:
-    """Yield one problem for what is wrong with several components in the same way."""
+def _host_problems(host: str, findings: Sequence[ClientFinding]) -> Iterator[Problem]:
+    """Yield a host's problems, merging the findings that differ only in their component."""
     components_by_cause: dict[ClientFinding, list[str]] = {}
     for finding in findings:
         components_by_cause.setdefault(replace(finding, component=""), []).append(finding.component)

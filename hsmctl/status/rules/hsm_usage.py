@@ -1,4 +1,9 @@
-"""How many keys and sessions each HSM has, and which of these numbers need attention."""
+"""Computes the numbers of keys and sessions on each HSM, for the panels of the terminal UI.
+
+Both come from CloudWatch, and each gets a severity. All HSMs of a cluster should have the same keys, so a key count is
+flagged if it is lower than another HSM's. A session count is flagged if it is near the limit. An HSM without a value is
+unknown.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ from hsmctl.token.rules.hsm_limits import SESSIONS, is_nearly_full, limits
 
 @dataclass(frozen=True, slots=True)
 class HsmUsage:
-    """One number of an active HSM."""
+    """The number of keys or sessions on one active HSM, with its limit and severity."""
 
     hsm_id: str
     count: int | None
@@ -24,20 +29,22 @@ class HsmUsage:
 
 
 def key_usage(cluster: Cluster, evidence: ClusterEvidence) -> list[HsmUsage]:
-    """The token keys of each HSM; one with fewer than another needs attention."""
+    """Return the number of token keys on each active HSM; one with fewer than another gets a warning."""
     counts = evidence.counts.get(KEY_METRIC, {})
     with_fewer = {hsm_id for hsm_id, count in counts.items() if count < max(counts.values())}
-    return _usage(cluster, counts, limits(cluster.hsm_type).keys, with_fewer)
+    return _usage_by_hsm(cluster, counts, limits(cluster.hsm_type).keys, with_fewer)
 
 
 def session_peaks(cluster: Cluster, samples: Samples) -> list[HsmUsage]:
-    """The most sessions that each HSM had; a peak near the limit needs attention."""
+    """Return the highest session count of each active HSM in the samples; one near the limit gets a warning."""
     peaks = {hsm_id: int(max(sample.value for sample in series)) for hsm_id, series in samples.items() if series}
     nearly_full = {hsm_id for hsm_id, peak in peaks.items() if is_nearly_full(peak, SESSIONS)}
-    return _usage(cluster, peaks, SESSIONS, nearly_full)
+    return _usage_by_hsm(cluster, peaks, SESSIONS, nearly_full)
 
 
-def _usage(cluster: Cluster, counts: Mapping[str, int], limit: int, flagged_ids: Collection[str]) -> list[HsmUsage]:
+def _usage_by_hsm(
+    cluster: Cluster, counts: Mapping[str, int], limit: int, flagged_ids: Collection[str]
+) -> list[HsmUsage]:
     usages = []
     for hsm in cluster.active_hsms:
         if hsm.hsm_id not in counts:

@@ -1,4 +1,10 @@
-"""How the scheduled key check of a cluster stands, also between two checks."""
+"""Tells monitoring whether a cluster's keys were checked recently enough, and whether they differed.
+
+Equal key counts do not prove equal keys. That takes a sync check that logs in and *lists* the keys of every crypto
+user, which a schedule runs less often than metrics are collected. These functions answer from a cluster's status and
+its stored checks, so a failed check still fails between two runs. The metrics and `metrics write --require-keys` use
+them.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +25,7 @@ _TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
 
 
 def needs_key_check(cluster: Cluster) -> bool:
-    """Return whether it has HSMs whose keys can differ, and is meant to last."""
+    """Return whether a cluster has keys on several active HSMs, and is not a restore test's temporary one."""
     return has_keys(cluster) and len(cluster.active_hsms) > 1 and not cluster.is_temporary
 
 
@@ -28,7 +34,11 @@ def _is_only_counted(status: ClusterStatus) -> bool:
 
 
 def keys_listed_at(status: ClusterStatus) -> datetime | None:
-    """Return since when the keys of every crypto user have been listed; None if those of one never were."""
+    """Return the time since which the keys of every required crypto user have been listed.
+
+    If one user's were listed at 10:00 and another's at 08:00, that is 08:00. Returns None if a user's keys never were
+    listed, or the last check left them out.
+    """
     if status.facts is None:
         return None
     memory = value_or(status.facts.memory, Memory())
@@ -47,7 +57,7 @@ def _unlisted_users(status: ClusterStatus) -> list[str]:
 
 
 def key_check_age(status: ClusterStatus) -> timedelta | None:
-    """Return the time since the keys were last listed; zero for a cluster that needs no check."""
+    """Return the time since all keys were listed; zero if no check is needed, and None if it is unknown."""
     if not needs_key_check(status.cluster) or _is_only_counted(status):
         return timedelta()
     if status.facts and (listed_at := keys_listed_at(status)):
@@ -56,7 +66,7 @@ def key_check_age(status: ClusterStatus) -> timedelta | None:
 
 
 def differences(status: ClusterStatus) -> list[Problem]:
-    """Return the keys, users and policies that are known to differ."""
+    """Return the problems which say that keys, users or policies are known to differ between HSMs."""
     return [
         problem
         for problem in status.problems
@@ -65,12 +75,15 @@ def differences(status: ClusterStatus) -> list[Problem]:
 
 
 def is_unchecked(problem: Problem) -> bool:
-    """Return whether it says that keys or users could not be checked."""
+    """Return whether a problem says that keys or users could not be checked."""
     return problem.topic in _TOPICS and problem.severity is StatusSeverity.UNKNOWN
 
 
 def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCode, str] | None:
-    """Return the exit code and the reason if `--require-keys` is not met."""
+    """Return the exit code and the reason if a cluster does not meet `--require-keys`; None if it does.
+
+    A key count that is unknown does not fail it, because the listing is better evidence.
+    """
     if not needs_key_check(status.cluster):
         return None
     for problem in differences(status):

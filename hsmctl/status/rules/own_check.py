@@ -1,4 +1,12 @@
-"""Adds what this process has just seen to the facts that it read before, as a new `status` would find them."""
+"""Updates a cluster's facts with what the terminal UI has learnt since it read them.
+
+The UI refreshes its sources at different rates. Before it judges a cluster, it merges a newer description of the
+cluster, or the report of its own sync check, into the older `Facts`. The result should be what a new `hsmctl status`
+would find.
+
+Other processes store results too. A `Memory` is the stored *observations* of a cluster, and its `position` grows with
+each new one. The last two functions compare two memories to tell whether what the UI shows is out of date.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +23,10 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 
 
 def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
-    """The facts with a newer description of the cluster. An HSM that has joined since cannot have metrics in them."""
+    """Return the facts with a newer description of the cluster.
+
+    An HSM that has joined since is marked as new, because the facts cannot have metrics for it.
+    """
     joined_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {hsm.hsm_id for hsm in facts.cluster.active_hsms}
     gone_ids = {hsm.hsm_id for hsm in facts.cluster.hsms} - {hsm.hsm_id for hsm in cluster.hsms}
     if isinstance(facts.reach, Ok) and any(map(gone_ids.intersection, facts.reach.value.blocked.values())):
@@ -24,42 +35,52 @@ def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
 
 
 def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
-    """The facts with the check's newer counts. Its other findings are among the stored ones, if it was recorded."""
+    """Return the facts with the report of a sync check that ended at `ended`.
+
+    If the facts' memory already has the check's stored findings, only its CloudWatch evidence is used, so that no
+    problem appears twice. Even that is ignored if the facts are newer.
+    """
     evidence = report.evidence
     if report.observation is None or value_or(facts.memory, Memory()).position <= report.observation.follows:
         return replace(facts, coverage=Ok(report))
     if facts.at > ended or not evidence.counts:
         return facts
-    return replace(facts, coverage=Ok(judge(_from_aws(evidence))))
+    return replace(facts, coverage=Ok(judge(_aws_evidence(evidence))))
 
 
 def is_overtaken(after_check: Outcome[Memory] | None, present: Outcome[Memory] | None) -> bool:
-    """Whether later looks have opened or closed a problem of the kinds that a sync check lists."""
+    """Return whether a problem with keys, users or policies was opened or closed after a sync check.
+
+    Args:
+        after_check: The cluster's memory when the check had ended.
+        present: Its memory now.
+    """
     if not (isinstance(after_check, Ok) and isinstance(present, Ok)):
         return False
     is_later = present.value.position > after_check.value.position
-    return is_later and _listed_problems(present.value) != _listed_problems(after_check.value)
+    return is_later and _sync_problem_ids(present.value) != _sync_problem_ids(after_check.value)
 
 
 def has_other_problems(before: Outcome[Memory] | None, present: Outcome[Memory]) -> bool:
-    """Whether later looks have opened or closed any problem, so that the other facts may have changed too."""
+    """Return whether the two memories have different open problems, so that other facts may have changed too."""
     if not (isinstance(before, Ok) and isinstance(present, Ok)):
         return False
-    return _open_problems(before.value) != _open_problems(present.value)
+    return _open_problem_ids(before.value) != _open_problem_ids(present.value)
 
 
-def _open_problems(memory: Memory) -> set[str]:
+def _open_problem_ids(memory: Memory) -> set[str]:
     return {problem.finding.problem_id for problem in unclosed(memory.observations)}
 
 
-def _listed_problems(memory: Memory) -> set[str]:
+def _sync_problem_ids(memory: Memory) -> set[str]:
+    """Return the ids of the open problems with keys, users and policies, without keys that are being copied."""
     findings = (problem.finding for problem in unclosed(memory.observations) if not problem.finding.is_new)
     topics = (Topic.KEYS, Topic.USERS, Topic.POLICIES)
     return {finding.problem_id for finding in findings if finding.subject.topic in topics}
 
 
-def _from_aws(evidence: ClusterEvidence) -> ClusterEvidence:
-    """The part of the evidence that `status` reads without a client host."""
+def _aws_evidence(evidence: ClusterEvidence) -> ClusterEvidence:
+    """Return the part of a check's evidence that `status` reads too, without a client host."""
     return ClusterEvidence(
         cluster_id=evidence.cluster_id,
         active=evidence.active,

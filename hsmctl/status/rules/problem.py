@@ -1,4 +1,12 @@
-"""The one type of problem that `status`, metrics, `posture` and the terminal UI show."""
+"""Defines `Problem`, the one form in which `status`, metrics, `posture` and the terminal UI show a finding.
+
+Every kind of check has its own class of result. The other modules of this folder convert those to problems, so that
+they can be sorted in one list, and so that all outputs agree. A check that passed is a `Problem` too, with the severity
+OK.
+
+A problem has sentences for people, and `topic`, `cause` and `severity` for code and scripts. Its `identity` stays the
+same while it lasts, so that two sources which report one fault give one line.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +29,9 @@ if TYPE_CHECKING:
 
 
 class StatusSeverity(Scale):
-    """How bad a problem of `status` is, worst first.
+    """How bad a problem of `status` is, worst first. Each has a word, a mark, a Nagios state and an exit code.
 
-    The words of every other scale are converted to it with `of`, so that all problems can be sorted in one list.
+    Other scales, such as the states of an HSM, are converted with `of`, so that all problems can be sorted in one list.
     """
 
     CRITICAL = "critical", Mark.BAD, Level.CRITICAL, ExitCode.NO
@@ -41,7 +49,7 @@ class StatusSeverity(Scale):
         return cls[word.level.name]
 
     def graded_mark(self, grade: Grade | None) -> Mark:
-        """Return the sign of this severity; that of OK shows how strong the evidence is."""
+        """Return the mark, such as ✓, for this severity. That of OK shows how strong the evidence is."""
         if self is StatusSeverity.OK and grade is not None:
             return grade.mark
         return self.mark
@@ -119,7 +127,7 @@ class ProblemIdentity(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Remedy:
-    """Says what to do about a problem. `Problem.next_step` chooses what an operator is offered."""
+    """What to do about a problem. `Problem.next_step` chooses what an operator is offered."""
 
     fix: Fix = NO_FIX
     """The next step, if scripts may run it without a person's decision."""
@@ -133,7 +141,7 @@ class Remedy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathFault:
-    """Says what is wrong with the network path from a client to the HSMs."""
+    """What is wrong with the network path from a client to the HSMs."""
 
     cut_off_hsms: tuple[str, ...] = ()
     """The HSMs that the client cannot reach. They are healthy themselves."""
@@ -145,7 +153,7 @@ class PathFault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measurement:
-    """Holds the values behind a problem's sentence, for metrics and gauges."""
+    """The numbers behind a problem's sentence, for metrics and gauges."""
 
     value: float | None = None
     """Seconds of age or until expiry, a count, or the used fraction of a limit."""
@@ -250,7 +258,7 @@ def of_error(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
 
 
 def ranked(problems: Iterable[Problem]) -> tuple[Problem, ...]:
-    """Sort problems worst first. Of two with one identity, keep the worse, or else the first."""
+    """Sort problems worst first. Of several with one identity, keep the worst, and among equals the first."""
     by_identity: dict[ProblemIdentity, Problem] = {}
     for problem in sorted(problems, key=lambda problem: problem.severity.rank):
         by_identity.setdefault(problem.identity, problem)

@@ -1,4 +1,12 @@
-"""Gives the problems of a cluster the steps that `sync/rules/next_steps.py` decides."""
+"""Attaches to each problem of a cluster the steps that the operator should take; `cluster_status` calls it.
+
+`sync/rules/next_steps.py` decides the steps from the cluster's whole *situation*, because they depend on each other.
+For a key that is missing on one HSM, for example, they include setting a *hold* (a block on deletions) and replacing
+that HSM, and which is *due* depends on what was done already.
+
+This module chooses the rule for each problem, and stores the result as its `Remedy`. A *repair* is the same steps as
+the numbered list that the terminal UI shows.
+"""
 
 from __future__ import annotations
 
@@ -29,47 +37,50 @@ from hsmctl.sync.rules.situation import Situation
 
 
 def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
-    """Give each problem its steps. A hold gets its step last, because that depends on the others."""
+    """Return the problems with their steps. A hold gets its step last, because that depends on the keys' steps."""
     situation = facts.situation
     problems = [_with_password_step(problem, facts) for problem in problems]
     findings = iter(with_next_steps([problem.sync_finding for problem in problems if problem.sync_finding], situation))
-    advised: list[Problem] = []
+    advised_problems: list[Problem] = []
     for problem in problems:
         if problem.sync_finding:
             finding = next(findings)
-            repair = repair_of_finding(finding, situation) if len(advised) < MOST_DETAILED else None
-            advised.append(_with_steps(replace(problem, sync_finding=finding), finding.steps, repair))
-        elif _is_of_unlisted_host(problem, facts):
-            advised.append(_with_dismissal(problem, facts))
+            repair = repair_of_finding(finding, situation) if len(advised_problems) < MOST_DETAILED else None
+            advised_problems.append(_with_steps(replace(problem, sync_finding=finding), finding.steps, repair))
+        elif _is_about_unknown_host(problem, facts):
+            advised_problems.append(_with_dismissal(problem, facts))
         else:
-            advised.append(_with_hsm_steps(problem, situation, facts))
-    key_steps = [problem.remedy.steps for problem in advised if _needs_hold(problem)]
+            advised_problems.append(_with_hsm_steps(problem, situation, facts))
+    key_steps = [problem.remedy.steps for problem in advised_problems if _needs_hold(problem)]
     return [
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
-        for problem in advised
+        for problem in advised_problems
     ]
 
 
 def _with_password_step(problem: Problem, facts: Facts) -> Problem:
-    """Derive the step for a refused password from today's settings. Only a check clears it, so that comes last."""
+    """Update the stored advice for a refused password, because the settings may have changed since.
+
+    The last step is always a new check, because only that closes the problem.
+    """
     finding = problem.sync_finding
     if problem.cause is not Cause.LOGIN_REFUSED or finding is None or len(finding.steps) < 2:
         return problem
-    earlier, *_, check = finding.steps
-    stored = facts.refused_passwords.get(finding.listed_by)
-    if stored and stored.fix.command:
-        finding = replace(finding, steps=(replace(password_step(stored), title=earlier.title), check))
-    elif stored and earlier.command:
+    first_step, *_, check = finding.steps
+    stored_password = facts.refused_passwords.get(finding.listed_by)
+    if stored_password and stored_password.fix.command:
+        finding = replace(finding, steps=(replace(password_step(stored_password), title=first_step.title), check))
+    elif stored_password and first_step.command:
         effect = "Its keys were not checked. The source of its password has changed since."
         finding = replace(finding, effect=effect, steps=(check,))
-    elif not earlier.command:  # whether the operator has stored another password is not known here
-        by_hand = replace(earlier, says=earlier.says + "; then check again.", command=check.command)
-        finding = replace(finding, steps=(by_hand,))
+    elif not first_step.command:  # whether the operator has stored another password is not known here
+        manual_step = replace(first_step, says=first_step.says + "; then check again.", command=check.command)
+        finding = replace(finding, steps=(manual_step,))
     return replace(problem, sync_finding=finding)
 
 
-def _is_of_unlisted_host(problem: Problem, facts: Facts) -> bool:
-    """Return whether an earlier check found the problem on a host that this context cannot check or repair."""
+def _is_about_unknown_host(problem: Problem, facts: Facts) -> bool:
+    """Return whether a problem is about a host that this cluster's settings lack, so that it cannot be fixed here."""
     return problem.cause in (Cause.CLIENT_SETUP, Cause.PROBE_FAILED) and problem.client not in {*facts.clients, LOCAL}
 
 
@@ -85,6 +96,7 @@ def _needs_hold(problem: Problem) -> bool:
 
 
 def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Problem:
+    """Add the steps for a failed or changing HSM or, if the problem is not about one HSM, for the cluster."""
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == problem.about), None)
     if hsm is None or problem.topic is not StatusTopic.HSM:
         return _with_steps(problem, with_resumption(_cluster_steps(problem, situation, facts), situation))

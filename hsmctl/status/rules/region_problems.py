@@ -1,4 +1,8 @@
-"""Problems that belong to no cluster: a region that cannot be read, and an AWS that answers slowly."""
+"""Builds the problems that belong to no cluster: a region that cannot be read, and an AWS that answers slowly.
+
+The terminal UI lists them together with the problems of its clusters, so that a list of clusters that is empty or out
+of date does not look healthy.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,11 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 
 
 def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
-    """Report that clusters or their status could not be read; `where` names context and region among several."""
+    """Return the problem that a region's clusters, or their status, could not be read.
+
+    Args:
+        where: The context and region, if several are shown; otherwise empty.
+    """
     says = str(error)
     if where:
         says = f"could not be read: {error}"
@@ -18,7 +26,7 @@ def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
 
 
 def of_slow_aws(seconds: float) -> Problem:
-    """Report that listing the clusters took too long."""
+    """Return the warning that listing the clusters took this many seconds."""
     return Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.WARNING,

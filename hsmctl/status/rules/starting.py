@@ -1,4 +1,10 @@
-"""What a new HSM or cluster does not have yet is pending, and no alarm."""
+"""Keeps `status` from raising an alarm about what a new HSM or cluster cannot have yet.
+
+A new HSM has no CloudWatch metrics for some minutes, a cluster that was just restored has no HSMs, and a new cluster's
+first backup takes a while. `cluster_status` passes all its problems through `allow_time_to_start`, which gives these
+the severity *pending*. Each allowance needs evidence that the thing is new, and expires, so an old HSM without metrics
+is still reported.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +24,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
 _FIRST_HSMS = timedelta(hours=1)
 """The time that a restored cluster gets for its first HSMs."""
 _FIRST_BACKUP = timedelta(hours=1)
+"""The time that a cluster's first backup gets to become ready."""
 
 
 def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
-    """Return the HSMs of which CloudWatch has too few values, if that is the problem."""
+    """Return the HSMs for which CloudWatch has too few values, if that is what the problem says; else none."""
     if problem.cause is Cause.NO_METRIC:
         return frozenset(problem.hsms)
     is_count = problem.sync_finding is not None and problem.sync_finding.kind is EvidenceKind.COUNT
@@ -33,14 +40,14 @@ def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
 
 
 def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[Problem]:
-    """Mark the problems that only need time as pending."""
+    """Yield the problems, with those that only need time changed to pending."""
     cluster_id = facts.cluster.cluster_id
     for problem in problems:
-        silent = hsms_without_metrics(problem, facts)
+        ids_without_metrics = hsms_without_metrics(problem, facts)
         lacks_hsms = problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.HSM
-        if silent and silent <= facts.new_hsms:
+        if ids_without_metrics and ids_without_metrics <= facts.new_hsms:
             says = f"{some_hsms(sorted(facts.new_hsms))} just joined; health and counts are not known yet"
-            if problem.cause is Cause.NOT_SEEN and _have_counts(silent, problem.about, facts):
+            if problem.cause is Cause.NOT_SEEN and _have_counts(ids_without_metrics, problem.about, facts):
                 says = problem.says
             yield Problem(
                 topic=problem.topic,
@@ -76,6 +83,7 @@ def _have_counts(hsm_ids: frozenset[str], metric: str, facts: Facts) -> bool:
 
 
 def _awaits_first_hsms(facts: Facts) -> bool:
+    """Return whether the cluster was just restored, and has either had no HSM yet or is creating some."""
     if not was_restored_within(facts.cluster, facts.at, _FIRST_HSMS):
         return False
     if not facts.cluster.hsms:

@@ -1,8 +1,12 @@
-"""Status of clusters: the one place where problems are made from facts, joined and ranked.
+"""Turns the facts about a cluster into its status: the one place where problems are made, joined and ranked.
 
-A fact that could not be read is an unknown finding, never an ok one; facts that were not requested are left out.
-Sources: user guide (life cycle, backups, quotas, HSM metrics, hsm1 to hsm2 migration), KMS developer guide (key
-stores).
+`hsmctl status`, the metrics, `posture` and the terminal UI all call `cluster_status`. It collects the findings of the
+other modules in this folder, marks as pending what only needs time, adds next steps, sorts worst first, and links
+symptoms to their causes. A *finding* is a `Problem`, which with the severity OK stands for a check that passed.
+
+A fact that could not be read gives an unknown finding, never an ok one; a fact that was not requested gives none. The
+rules come from the CloudHSM user guide (life cycle, backups, quotas, HSM metrics, hsm1 to hsm2 migration) and the KMS
+developer guide (key stores).
 """
 
 from __future__ import annotations
@@ -66,11 +70,11 @@ class ClusterStatus:
     errors: tuple[HsmctlError, ...] = ()
     """Why facts are unknown."""
     not_asked: tuple[str, ...] = ()
-    """The subjects that were counted at most, and not read through a client host."""
+    """Those of keys, users and policies that this run did not read through a client host, and at most counted."""
     hsm_counts: tuple[HsmCounts, ...] = ()
     """The latest counts of each HSM, without their history."""
     facts: Facts | None = None
-    """What the findings were made from."""
+    """The facts that were judged; None if the caller has dropped them."""
 
     @property
     def severity(self) -> StatusSeverity:
@@ -92,13 +96,13 @@ class ClusterStatus:
 def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> ClusterStatus:
     """Evaluate the facts about a cluster; `oldest_backup` is the maximum age of its newest backup."""
     findings = add_steps(
-        _with_comparison(list(allow_time_to_start(_findings(facts, oldest_backup), facts)), facts), facts
+        _with_comparison(list(allow_time_to_start(_collect_findings(facts, oldest_backup), facts)), facts), facts
     )
     return ClusterStatus(
         cluster=facts.cluster,
         findings=link_consequences(ranked(replace(finding, cluster=facts.cluster) for finding in findings), facts),
-        errors=_errors(facts),
-        not_asked=_not_asked(facts),
+        errors=_fact_errors(facts),
+        not_asked=_topics_not_read(facts),
         hsm_counts=_hsm_counts(facts),
         facts=facts,
     )
@@ -118,9 +122,14 @@ def worst_first(statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
 def exit_code(
     statuses: Sequence[ClusterStatus], failed: Sequence[HsmctlError], others: Sequence[Problem] = ()
 ) -> ExitCode:
-    """Return the exit code of a status; NO takes precedence over PARTIAL, and that over UNKNOWN.
+    """Return the exit code of `status`.
 
-    `failed` has the errors of regions that could not be read, `others` the problems that belong to no cluster.
+    A known problem (NO) takes precedence over something unknown (PARTIAL). If regions failed and no cluster was read at
+    all, the code is DENIED or UNKNOWN.
+
+    Args:
+        failed: The errors of the regions that could not be read.
+        others: The problems that belong to no cluster.
     """
     if failed and not statuses:
         all_denied = all(isinstance(error, Denied) for error in failed)
@@ -134,27 +143,27 @@ def exit_code(
     return ExitCode.OK
 
 
-def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
+def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     """Yield all findings. Within one severity, their order here is the order in which they are shown."""
     cluster = facts.cluster
     if is_being_tested(cluster, facts.at):
         yield of_restore_test(cluster)
         return
-    stored = list(of_open_problems(facts))
-    paths = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
-    blocked_hosts = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
-    stored = _without_set_ups(stored, facts)
-    clients = [
+    stored_problems = list(of_open_problems(facts))
+    path_findings = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
+    blocked_hosts = {path.client for path in path_findings if path.severity is StatusSeverity.CRITICAL}
+    stored_problems = _drop_rechecked_hosts(stored_problems, facts)
+    client_problems = [
         *of_probes(facts),
-        *_without_set_ups(of_addresses(facts), facts),
+        *_drop_rechecked_hosts(of_addresses(facts), facts),
         *of_client_checks(facts, blocked_hosts),
     ]
     # A client that misses HSMs is a symptom if one of these says why.
-    troubled_clients = blocked_hosts | {
-        problem.client for problem in clients if problem.severity is not StatusSeverity.OK
+    clients_with_problems = blocked_hosts | {
+        problem.client for problem in client_problems if problem.severity is not StatusSeverity.OK
     }
     explained_ids = set(map(cut_off_id, blocked_hosts))
-    stored = [problem for problem in stored if problem.discriminator not in explained_ids]
+    stored_problems = [problem for problem in stored_problems if problem.discriminator not in explained_ids]
 
     parking = facts.parking
     if parking:
@@ -164,11 +173,15 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
         yield from of_hsms(cluster, facts.size)
     yield from of_zones(cluster, facts.size)
     yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))
-    for finding in _judge_source(facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored)):
-        if finding.client not in troubled_clients and not follows_from_hosts(finding, facts, troubled_clients):
+    for finding in _judge_source(
+        facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored_problems)
+    ):
+        if finding.client not in clients_with_problems and not follows_from_hosts(
+            finding, facts, clients_with_problems
+        ):
             yield finding
     yield from _judge_source(
-        facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, troubled_clients)
+        facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, clients_with_problems)
     )
     yield from _judge_source(facts.stores, StatusTopic.KMS, "KMS stores", partial(of_key_stores, cluster))
     if not parking or isinstance(facts.backups, Failed):
@@ -176,13 +189,13 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from _judge_source(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
     yield from _judge_source(facts.expiries, StatusTopic.CERTIFICATE, "certificates", lambda _: ())
     yield from of_certificates(facts)
-    yield from paths
+    yield from path_findings
     # Before the clients: an interrupted removal has taken an address off them, which configuring would put back.
     yield from of_operations(value_or(facts.open_operations, ()))
-    yield from clients
-    explained_clients = troubled_clients | {problem.client for problem in stored}
+    yield from client_problems
+    explained_clients = clients_with_problems | {problem.client for problem in stored_problems}
     yield from (problem for problem in of_skipped_hosts(facts) if problem.client not in explained_clients)
-    yield from _without_set_ups(of_availability(facts), facts)
+    yield from _drop_rechecked_hosts(of_availability(facts), facts)
     yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
     yield from of_capacity(facts)
     yield from of_type(cluster, facts.at)
@@ -191,13 +204,13 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from _judge_source(facts.operations, StatusTopic.OPERATION, "operations", lambda _: ())
     yield from _judge_source(facts.open_operations, StatusTopic.OPERATION, "operations", lambda _: ())
     yield from _judge_source(facts.journal_losses, StatusTopic.OPERATION, "operations", of_journal_losses)
-    yield from stored
+    yield from stored_problems
     if facts.own_check:
         yield replace(of_error(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
 
 
-def _without_set_ups(problems: Iterable[Problem], facts: Facts) -> list[Problem]:
-    """Leave out the stored problems with the set-up of hosts that have just been read."""
+def _drop_rechecked_hosts(problems: Iterable[Problem], facts: Facts) -> list[Problem]:
+    """Leave out the stored problems with the set-up of client hosts that have just been checked again."""
     hosts = read_hosts(facts)
     return [problem for problem in problems if not (problem.cause is Cause.CLIENT_SETUP and problem.client in hosts)]
 
@@ -214,11 +227,14 @@ def _judge_source(
 
 
 def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
-    """Return the findings with those of a comparison by this process, which says more than the recorded verdict."""
+    """Merge in the problems from the terminal UI's own comparison of the HSMs, if the facts have one.
+
+    They replace the findings that say the same in less detail, such as a stored verdict.
+    """
     comparison = facts.comparison
     if comparison is None:
         return findings
-    has_read_hsms = any(look.scope.method is Method.READING for look in facts.observations)
+    has_read_hsms = any(observation.scope.method is Method.READING for observation in facts.observations)
     if comparison.stores_problems and has_read_hsms:
         return findings  # its problems were stored, and are listed like those of any other check
     key_check = value_or(facts.memory, Memory()).last_key_check()
@@ -228,9 +244,10 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
 
 
 def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
-    """Return whether a comparison says the same in more detail.
+    """Return whether the comparison says the same as a finding, in more detail.
 
-    Counts that differ while it finds nothing stay, because one of the two must be wrong. So does a later check.
+    Key counts that differ stay if the comparison found nothing, because one of the two must be wrong. A check that is
+    later than the comparison stays too.
     """
     if comparison.at is None:
         return False
@@ -244,12 +261,12 @@ def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
     return is_count_problem and comparison.saw_every_key and bool(comparison.problems)
 
 
-def _not_asked(facts: Facts) -> tuple[str, ...]:
+def _topics_not_read(facts: Facts) -> tuple[str, ...]:
     if isinstance(facts.coverage, Ok) and facts.coverage.value.evidence.users is not None:
         return (Topic.KEYS,)
     return Topic.KEYS, Topic.USERS, Topic.POLICIES
 
 
-def _errors(facts: Facts) -> tuple[HsmctlError, ...]:
+def _fact_errors(facts: Facts) -> tuple[HsmctlError, ...]:
     outcomes = (getattr(facts, fact.name) for fact in fields(facts))
     return tuple(outcome.error for outcome in outcomes if isinstance(outcome, Failed))

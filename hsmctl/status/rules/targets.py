@@ -1,4 +1,9 @@
-"""Targets for Prometheus's file and HTTP discovery: which exporter is probed for which cluster."""
+"""Assigns clusters to exporters, as targets for Prometheus's file and HTTP discovery.
+
+In a large fleet, Prometheus scrapes `/probe?cluster=ID` for each cluster, and several exporters share the work.
+`metrics targets` and the page `/targets` list these targets. The exporter is chosen by a hash, so every exporter
+computes the same list without talking to the others.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +26,13 @@ class TargetGroup:
 def region_targets(
     context: str, region: str, clusters: Sequence[str] | None, exporters: Sequence[str]
 ) -> Iterator[TargetGroup]:
-    """A target for each cluster. A region that could not be listed (None) is a target itself, so that it alerts.
+    """Yield a target for each cluster of a region.
 
-    The clusters of a small region go to one exporter, which reads them together.
+    All clusters of a small region go to one exporter, which can read them with the same requests.
+
+    Args:
+        clusters: The cluster ids; None if the region could not be listed. The region is then a target itself, so that
+            its failure raises an alert.
     """
     if clusters is None:
         clusters = ("",)
@@ -34,13 +43,13 @@ def region_targets(
         hashed_name = cluster
         if is_small:
             hashed_name = f"{context}/{region}"
-        exporter = _chosen(hashed_name, exporters)
+        exporter = _choose_exporter(hashed_name, exporters)
         labels = {"__metrics_path__": "/probe", "instance": "/".join(set_parameters.values()), "exporter": exporter}
         yield TargetGroup((exporter,), labels | {f"__param_{name}": value for name, value in set_parameters.items()})
 
 
-def _chosen(name: str, exporters: Sequence[str]) -> str:
-    """Rendezvous hashing: when an exporter comes or goes, only its own targets move."""
+def _choose_exporter(name: str, exporters: Sequence[str]) -> str:
+    """Choose an exporter for a name by rendezvous hashing: if one comes or goes, only its own targets move."""
 
     def weight(exporter: str) -> bytes:
         return sha256(f"{exporter} {name}".encode()).digest()

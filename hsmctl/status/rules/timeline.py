@@ -1,7 +1,11 @@
-"""What happened to a cluster: events of AWS, the HSMs, the network and hsmctl in one list.
+"""Converts the events of CloudTrail, the HSMs' audit logs and hsmctl's journal to one type, and merges them.
 
-Every event names its source. A source that could not be read is listed too, because a missing event there means
-nothing. CloudTrail is late by minutes (user guide: within about five, up to fifteen); audit logs may be late too.
+The service `Timelines` reads the sources and calls this module; `hsmctl timeline` and the terminal UI show the result.
+Each event gets an importance (`weight`). An entry that several HSMs have logged within seconds, such as a login,
+becomes one event on all of them.
+
+Every event names its source. A source that could not be read is listed too, because the absence of an event there
+proves nothing. CloudTrail is late by about five minutes, and up to fifteen; audit logs may be late too.
 """
 
 from __future__ import annotations
@@ -38,10 +42,10 @@ CLOUDTRAIL_DELAY = timedelta(minutes=15)
 """How long an event may take to appear in CloudTrail."""
 
 SAME_EVENT_SPAN = timedelta(seconds=5)
-"""HSMs that log the same entry within this time log one event: all HSMs of a cluster log a login."""
+"""Equal entries of several HSMs within this time are one event; all HSMs log each login, for example."""
 
 GAP = "gap"
-"""Name of the event for missing entries of an audit log."""
+"""The value of `what` in the event that stands for missing entries of an audit log."""
 
 _ALARMING_OPERATIONS = frozenset(
     {"DeleteHsm", "DeleteCluster", "DeleteBackup", "PutResourcePolicy", "DeleteNetworkInterface"}
@@ -65,7 +69,7 @@ _INITIALIZATION_TITLES = {
     "InitializeCluster called": "signed certificate sent to AWS",
     "InitializeCluster accepted": "AWS accepted the signed certificate",
 }
-"""By what the journal stores."""
+"""The titles of the stages of an initialization, by the text that the journal stores."""
 
 
 class EventSource(StrEnum):
@@ -123,6 +127,7 @@ class TimelineEvent:
     what: str
     """The operation, opcode or kind of record."""
     says: str
+    """What happened, in words for the operator."""
     who: str
     on: tuple[str, ...]
     """The HSMs, interfaces or clusters it is about."""
@@ -135,14 +140,14 @@ class TimelineEvent:
     reference: str = ""
     """How to find it at its source: event id, sequence number, operation id."""
     title: str = ""
-    """What happened, without API names and opcodes; empty if `says` has none."""
+    """What happened, without API names and opcodes; empty if `says` is already free of them."""
     subject: str = ""
     """The key or user that an entry of an audit log is about."""
     is_about_key: bool = False
     key_label: str = ""
     """The label of that key, if a listing has shown it."""
     is_who_inferred: bool = False
-    """Whether `who` logged in with another session than the one that sent the command."""
+    """Whether `who` is a guess, because the user logged in with another session than the one of the command."""
     by_cloudhsm: bool = False
     """Whether CloudHSM made this call to another service."""
     parts: tuple[TimelineEvent, ...] = ()
@@ -151,7 +156,7 @@ class TimelineEvent:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceRead:
-    """One source that was read."""
+    """The result of reading one source of events: how many it had (`found`), and whether that is all."""
 
     source: EventSource
     name: str
@@ -172,7 +177,7 @@ class SourceRead:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timeline:
-    """Known events of a period, oldest first."""
+    """The known events of a period (`happenings`), oldest first, and the sources that were read (`looked`)."""
 
     cluster_id: str
     since: datetime
@@ -189,7 +194,7 @@ class Timeline:
 def timeline(
     cluster_id: str, since: datetime, until: datetime, happenings: Iterable[TimelineEvent], looked: Iterable[SourceRead]
 ) -> Timeline:
-    """Sort the events by time, without duplicates; the same event on several HSMs becomes one."""
+    """Build a timeline: keep the period's events, sort them, and join those that several HSMs have logged."""
     in_period = dict.fromkeys(event for event in happenings if since <= event.at <= until)
     ordered = sorted(in_period, key=_order_of_event)
     return Timeline(
@@ -202,7 +207,7 @@ def timeline(
 
 
 def _order_of_event(event: TimelineEvent) -> tuple[datetime, bool, str]:
-    """A gap comes before the entry that follows it, whose time it has."""
+    """Return an event's sort key. A gap has the time of the entry after it, and must come before that entry."""
     return event.at, event.what != GAP, event.source
 
 
@@ -211,12 +216,12 @@ def _order_of_source(read: SourceRead) -> tuple[int, str]:
 
 
 def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> TimelineEvent:
-    """Convert a CloudTrail event."""
+    """Convert a CloudTrail event. It is an alarm if it failed, or if a caller deleted something or changed access."""
     if source is EventSource.NETWORK:
         id_prefixes = ("eni-", "sg-")
     else:
         id_prefixes = ("hsm-", "backup-")
-    about = sorted(name for name in event.mentions if name.startswith(id_prefixes))
+    resource_ids = sorted(name for name in event.mentions if name.startswith(id_prefixes))
     says = f"{event.service}:{event.name}"
     title = call_title(event.name, event.error)
     if event.by_service:
@@ -234,7 +239,7 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
         what=event.name,
         says=says,
         who=event.who,
-        on=tuple(about) or (cluster_id,),
+        on=tuple(resource_ids) or (cluster_id,),
         weight=weight,
         failed=event.error,
         address=event.address,
@@ -247,16 +252,21 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
 def of_stream(
     hsm_id: str, entries: Sequence[AuditEntry], now: datetime, *, has_other_hsms: bool = False
 ) -> Iterator[TimelineEvent]:
-    """The entries of an HSM's audit log, and the gaps between them; see `session_key_entries` for the last argument."""
+    """Yield an event for each entry of an HSM's audit log, and for each gap in their sequence numbers.
+
+    Args:
+        has_other_hsms: Whether the cluster has several HSMs; `session_key_entries` needs that to recognize session
+            keys.
+    """
     about_session_keys = session_key_entries(entries, has_other_hsms=has_other_hsms)
     for entry in entries:
-        yield _of_entry(hsm_id, entry, is_about_session_key=entry in about_session_keys)
+        yield _convert_entry(hsm_id, entry, is_about_session_key=entry in about_session_keys)
     for gap in gaps(entries):
-        yield _of_gap(hsm_id, gap, now)
+        yield _convert_gap(hsm_id, gap, now)
 
 
 def log_remark(log: HsmLog, wanted: Importance) -> str:
-    """Why a log may lack events that are at least as important as `wanted`; empty if it has them all."""
+    """Return why a log may lack events that are at least as important as `wanted`; empty if it has them all."""
     left_out = dict(log.left_out)
     if wanted is Importance.ALARM:
         left_out = log.left_out_of(ALARMING)
@@ -271,7 +281,7 @@ def log_remark(log: HsmLog, wanted: Importance) -> str:
 
 
 def log_note(log: HsmLog) -> str:
-    """What was not read of a large log; empty for a log that was read whole."""
+    """Return a note on what was not read of a large log; empty for a log that was read whole."""
     if log.filtered_before is None:
         return ""
     start = instant(log.filtered_before)
@@ -287,11 +297,16 @@ def join_same_events(ordered: Sequence[TimelineEvent]) -> Iterator[TimelineEvent
             who = event.who if event.what in SESSIONS else ""  # one HSM's log may show the user of a command
             kind = (event.what, event.says, who, event.failed)
             position = positions.get(kind)
-            if position is not None and _is_echo(event, joined[position]):
+            if position is not None and _is_same_event(event, joined[position]):
                 first = joined[position]
-                named = max(first, event, key=lambda logged: (bool(logged.who), not logged.is_who_inferred))
+                best_attributed = max(
+                    first, event, key=lambda candidate: (bool(candidate.who), not candidate.is_who_inferred)
+                )
                 joined[position] = replace(
-                    first, on=(*first.on, *event.on), who=named.who, is_who_inferred=named.is_who_inferred
+                    first,
+                    on=(*first.on, *event.on),
+                    who=best_attributed.who,
+                    is_who_inferred=best_attributed.is_who_inferred,
                 )
                 continue
             positions[kind] = len(joined)
@@ -299,22 +314,22 @@ def join_same_events(ordered: Sequence[TimelineEvent]) -> Iterator[TimelineEvent
     return iter(joined)
 
 
-def _is_echo(event: TimelineEvent, first: TimelineEvent) -> bool:
-    """Whether another HSM logged it soon enough to mean the same event."""
+def _is_same_event(event: TimelineEvent, first: TimelineEvent) -> bool:
+    """Return whether `event` is another HSM's entry for `first`, which is known to be of the same kind."""
     return event.at - first.at <= SAME_EVENT_SPAN and set(event.on).isdisjoint(first.on)
 
 
 def changes_by_others(events: Iterable[CloudTrailEvent], cluster_id: str, arn: str) -> tuple[CloudTrailEvent, ...]:
-    """Changes to a cluster that other callers made or tried."""
+    """Return the changes to a cluster that callers other than `arn` made or tried."""
     calls = (event for event in events if not event.read_only and not event.by_service)
     return tuple(event for event in calls if cluster_id in event.mentions and event.who != arn)
 
 
 def is_about(event: CloudTrailEvent, cluster_id: str, events: Iterable[CloudTrailEvent]) -> bool:
-    """Whether an event changed this cluster or one of its backups.
+    """Return whether an event changed this cluster or one of its backups.
 
-    An event of the service may name a backup alone. Then the other events tell whose backup it is; if none does, it may
-    be this cluster's.
+    An event of CloudHSM itself, such as a deletion by the retention policy, may name only a backup. The other `events`
+    then tell whose backup it is. If none does, it may be this cluster's, and is included.
     """
     if event.read_only:
         return False
@@ -331,7 +346,7 @@ def _clusters_in(event: CloudTrailEvent) -> set[str]:
     return {name for name in event.mentions if name.startswith("cluster-")}
 
 
-def _of_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool) -> TimelineEvent:
+def _convert_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool) -> TimelineEvent:
     failed = ""
     if entry.code == NO_CODE:
         failed = entry.response or "unknown response"
@@ -370,7 +385,7 @@ def _of_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool) -> 
     )
 
 
-def _of_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEvent:
+def _convert_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEvent:
     count = gap.last - gap.first + 1
     subject = "entry is" if count == 1 else "entries are"
     may_still_arrive = now - gap.before < CLOUDTRAIL_DELAY
@@ -389,7 +404,7 @@ def _of_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEvent:
 
 
 def of_journal(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
-    """What hsmctl did to a cluster from this machine: operations, initializations and holds."""
+    """Yield the events of a cluster from hsmctl's journal: operations, initializations and holds."""
     entries = [dict(record) for record in records]
     cluster_operations = {
         operation.operation_id: operation for operation in operations(entries) if operation.target == cluster_id
@@ -398,13 +413,13 @@ def of_journal(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterato
         operation = cluster_operations.get(str(record.get("operation", "")))
         if operation is not None:
             if says := _operation_text(record, operation):
-                yield _of_record(record, says, cluster_id, operation.caller)
+                yield _convert_record(record, says, cluster_id, operation.caller)
         elif record.get("cluster") == cluster_id:
-            yield _of_record(record, _cluster_text(record), cluster_id, "")
+            yield _convert_record(record, _cluster_text(record), cluster_id, "")
 
 
 def _cluster_text(record: Mapping[str, Any]) -> str:
-    """Text for a record of an initialization or a hold."""
+    """Return the text for a record that belongs to no operation, such as one of an initialization or a hold."""
     says = str(record.get("what") or record.get("reason") or record["kind"])
     if record["kind"] in ("hold-set", "hold-released"):
         return f"{record['kind'].replace('-', ' ')}: {says}"
@@ -412,7 +427,7 @@ def _cluster_text(record: Mapping[str, Any]) -> str:
 
 
 def _operation_text(record: Mapping[str, Any], operation: Operation) -> str:
-    """Text for a record of an operation; empty for the end of a wait."""
+    """Return the text for a record of an operation; empty for the end of a wait, which is not shown."""
     step = next((journaled.step for journaled in operation.steps if journaled.number == record.get("number")), None)
     if step is None:
         return _record_text(record, operation.plan.title, "")
@@ -422,7 +437,7 @@ def _operation_text(record: Mapping[str, Any], operation: Operation) -> str:
 
 
 def _record_text(record: Mapping[str, Any], title: str, step: str) -> str:
-    """Text for a record of an operation; empty if it adds nothing to the record before it."""
+    """Return the text for a record, given the plan's title and the step's text; empty if it adds nothing."""
     match record["kind"]:
         case "operation-started":
             return f"started: {title}"
@@ -441,7 +456,7 @@ def _record_text(record: Mapping[str, Any], title: str, step: str) -> str:
     return ""
 
 
-def _of_record(record: Mapping[str, Any], says: str, cluster_id: str, caller: str) -> TimelineEvent:
+def _convert_record(record: Mapping[str, Any], says: str, cluster_id: str, caller: str) -> TimelineEvent:
     person = str(record.get("sudo_user") or record.get("os_user") or "")
     failed = str(record.get("error") or "")
     arn = str(record.get("caller") or caller)

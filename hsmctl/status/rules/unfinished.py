@@ -1,4 +1,11 @@
-"""Work that nobody is finishing: interrupted operations, and what drills left in AWS."""
+"""Describes work that nobody is finishing as problems, for `status`, the metrics and the terminal UI.
+
+There are two kinds. An *interrupted* operation is open in the journal, but no process runs it. And a *drill* (restore
+test) can leave behind its temporary cluster, or that cluster's backups. `UnfinishedWorkFinder` finds both.
+
+Each piece of work should be shown once. But an operation on a cluster is also among that cluster's problems, and one on
+a token is found again for every region. `work_beside_clusters` and `take_unreported` remove these duplicates.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +43,11 @@ class UnfinishedWork:
     """An interrupted operation, or the remains of a drill."""
 
     problem: Problem
-    """It is about the operation, or about the drill's temporary cluster; its fix resumes or removes that."""
+    """The problem to show. Its `about` is the id of the operation or temporary cluster, and its fix ends it."""
     target: str = ""
+    """The cluster, host or token that an interrupted operation changes; empty for other work."""
     drill: str = ""
+    """The id of the drill that it belongs to, if any."""
 
     @property
     def state(self) -> WorkState:
@@ -84,25 +93,29 @@ def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: date
 
 
 def of_unread_work(about: str, error: HsmctlError) -> UnfinishedWork:
-    """Says that a kind of unfinished work could not be read."""
+    """Return an entry which says that a kind of unfinished work, named by `about`, could not be read."""
     return UnfinishedWork(problem=of_error(StatusTopic.OPERATION, about, error))
 
 
 def named_by(statuses: Iterable[ClusterStatus]) -> set[str]:
-    """Return the operations that the problems of these clusters name."""
+    """Return the ids of the operations that the problems of these clusters already name."""
     problems = (problem for status in statuses for problem in status.problems)
     return {problem.about for problem in problems if problem.topic is StatusTopic.OPERATION}
 
 
 def beside(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> Iterator[UnfinishedWork]:
-    """Return the work that no problem of these clusters names, and old clusters of other machines' drills."""
+    """Yield the unfinished work that no problem of these clusters names.
+
+    That includes temporary clusters that are too old for a running drill, and whose drill is not among `all_work`, for
+    example because another machine ran it.
+    """
     listed_ids = named_by(statuses)
     yield from (work for work in all_work if work.problem.about not in listed_ids)
-    own_drills = {work.drill for work in all_work}
+    reported_drills = {work.drill for work in all_work}
     for status in statuses:
         cluster = status.cluster
         drill = cluster.tags.get(DRILL_TAG, "")
-        if drill and drill not in own_drills and status.facts and _outlived_its_drill(cluster, status.facts.at):
+        if drill and drill not in reported_drills and status.facts and _outlived_its_drill(cluster, status.facts.at):
             yield of_remains(cluster.cluster_id, drill, cluster, cluster.created)
 
 
@@ -118,7 +131,11 @@ def _outlived_its_drill(cluster: Cluster, now: datetime) -> bool:
 
 
 def once_each(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple[UnfinishedWork, ...]:
-    """Return the work not yet in `seen`, and add it: all regions show the operations on tokens and hosts."""
+    """Return the work whose id is not in `listed_ids`, and add its ids to that set.
+
+    Operations on tokens and hosts are found for every region, and should be shown for the first only. Entries about a
+    failure to read are always returned.
+    """
     new_work = tuple(
         work for work in all_work if work.state is WorkState.UNKNOWN or work.problem.about not in listed_ids
     )
@@ -127,7 +144,7 @@ def once_each(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple
 
 
 def hsm_cost(price: Decimal | None) -> str:
-    """Return what one HSM costs."""
+    """Return words for what one HSM costs; `price` is in USD per hour, or None if it is unknown."""
     if price is None:
         return "billed by the hour"
     return f"{price:.2f} USD per hour"
