@@ -1,9 +1,11 @@
-"""Copies keys to an unrelated token. Keys are always wrapped on the way, and both tokens prove that they hold them.
+"""Plans and runs `key copy`, which copies keys to an unrelated token without ever exposing them in plain form.
 
 The target generates an RSA key pair. The source wraps a new AES key with the pair's public key, and the key itself with
-the AES key; the target unwraps both. The tokens are used one after the other, never both at once, because they may
-share a PKCS#11 module. Every transport key is written to the journal before it exists and deleted afterwards
+the AES key; the target unwraps both. Original and copy then answer the same challenge, to prove that they are the same
+key. The temporary *transport keys* are written to the journal before they exist and deleted afterwards
 (`key.transport_keys`).
+
+The tokens, called the *ends* "from" and "to", are used one after the other, because they may share a PKCS#11 module.
 
 Three things are never done: copying a key from an HSM to software or to a lab; copying to a token whose serial number
 the context does not set, or to a cluster that it does not name; copying a key that only a trusted key may wrap.
@@ -67,8 +69,8 @@ from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
 from hsmctl.token.rules.replica import Reading, Replica
 from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_hash
 
-_LAST_HASH = "sha1"
-"""No token says which hashes it takes for OAEP, and some use this one whatever is asked for."""
+_FALLBACK_OAEP_HASH = "sha1"
+"""The hash to try last. Tokens do not list their OAEP hashes, and some use SHA-1 whatever is requested."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +89,7 @@ class _WrappedKey:
     sealed: bytes
     """The temporary AES key, under RSA-OAEP."""
     data: bytes
+    """The key, wrapped with the temporary AES key."""
     original: Key
     """The key as the source lists it."""
     hash_name: str
@@ -106,19 +109,23 @@ class KeyCopy(Service):
         choose: Callable[[Sequence[Key]], Sequence[Key]],
         account: str,
     ) -> Plan:
-        """Plan to copy keys and the public keys that belong to them. Without `names`, `choose` gets all keys.
+        """Plan to copy keys and the public keys that belong to them.
 
-        Raises:
-            Conflict: No key was chosen.
+        Raises Conflict if no key was selected.
+
+        Args:
+            names: The keys to search for on the source. If empty, `choose` gets all keys.
+            choose: Selects the keys to copy from those that were found.
+            account: The AWS account id; empty if neither end is a cluster.
         """
         source_content, source_inputs = self._read_end(source, "from", lambda search: search.find_candidates(names))
-        chosen = tuple(choose(source_content.keys))
-        if not chosen:
+        selected = tuple(choose(source_content.keys))
+        if not selected:
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
-        objects = (*chosen, *public_keys_of(chosen, source_content.keys))
+        objects = (*selected, *public_keys_of(selected, source_content.keys))
         identities = [key.identity for key in objects]
         target_content, target_inputs = self._read_end(target, "to", lambda search: search.find_identities(identities))
-        name = plan_names(source_content.keys)
+        name_for = plan_names(source_content.keys)
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
             title=self.use(PlannedTokens).title(f"copy {len(objects)} {noun} to {target.replica.name}", source.replica),
@@ -129,7 +136,7 @@ class KeyCopy(Service):
             subject="" if target.cluster_id else target.replica.name,
             noun="key",
             steps=(
-                *(copy_step(key, name(key), source, target, source_inputs | target_inputs) for key in objects),
+                *(copy_step(key, name_for(key), source, target, source_inputs | target_inputs) for key in objects),
                 *replication_check(objects, target.replica, target.cluster_id),
             ),
             preconditions=(
@@ -150,8 +157,12 @@ class KeyCopy(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """Return how to run the copy steps."""
-        return {KeyAction.COPY_KEY: Runner(run=self._run, look=self._look, uses=token_uses, upgrade=with_serials)}
+        """The functions that run a copy step, and that tell on resume whether it has happened."""
+        return {
+            KeyAction.COPY_KEY: Runner(
+                run=self._copy_object, look=self._results_if_copied, uses=token_uses, upgrade=with_serials
+            )
+        }
 
     @property
     def _transport(self) -> TransportKeys:
@@ -160,18 +171,23 @@ class KeyCopy(Service):
     def _read_end(
         self, end: CopyEnd, name: str, find: Callable[[KeySearch], object]
     ) -> tuple[TokenContent, dict[str, str]]:
-        """Return the facts of a token with the keys that `find` collects, and the inputs that identify it."""
+        """Read a token's description and the keys that `find` collects, and return step inputs that identify it.
 
-        def look(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
+        Args:
+            name: "from" or "to".
+        """
+
+        def read_token(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
             facts = token.objects.describe()
             search = KeySearch.on(token)
             find(search)
             content = TokenContent(facts=facts, keys=search.keys)
             return content, self.use(PlannedTokens).inputs(replica, token, name)
 
-        return self.connection.token_opener.look([end.replica], seconds_left(), look)
+        return self.connection.token_opener.look([end.replica], seconds_left(), read_token)
 
-    def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _copy_object(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Run one copy step. A copied secret that fails the comparison with its original is deleted."""
         key = key_of_inputs(step.inputs)
         if key.identity.object_class not in SECRET:
             yield f"creating {uri_of(key.identity)} on {TokenInputs.at(step.inputs, 'to').name}"
@@ -181,18 +197,19 @@ class KeyCopy(Service):
         yield "checking that both sides hold the same key"
         comparison = self._compare(step, original)
         if comparison.same is not False:
-            return _with_proof(results, original, comparison)
+            return _proof_results(results, original, comparison)
         with self._open_token(step, "to") as (target, token):
             what = f"cannot copy {original.identity}"
             raise rejected(
                 token, _find_one(token, original), what, "the copy has another key value", _list_hint(target)
             )
 
-    def _look(self, step: Step, results: StepResults) -> StepResults | None:
-        """Check whether an interrupted copy is complete; transport keys are deleted from both tokens first.
+    def _results_if_copied(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the results of an interrupted copy step if the copy exists, or None if it must be repeated.
 
-        Somebody else may have created the object on the target meanwhile. It is changed only if nothing shows that,
-        and deleted only if it is known to be the same key.
+        Leftover transport keys are deleted from both tokens first. Somebody else may have created the object on the
+        target in the meantime. It is therefore changed only if nothing shows it to be another key, and deleted only if
+        it is known to be the same key.
         """
         key = key_of_inputs(step.inputs)
         for end in ("from", "to"):
@@ -215,7 +232,7 @@ class KeyCopy(Service):
         with self._open_token(step, "to") as (target, token):
             _check_copy(token, original, copy, delete=bool(fingerprints_agree or comparison.same))
         if is_secret:
-            return _with_proof(results, original, comparison)
+            return _proof_results(results, original, comparison)
         return {}
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
@@ -230,7 +247,7 @@ class KeyCopy(Service):
                 with self._open_token(step, "to") as (target, token):
                     public_numbers = self._transport.create_key_pair(token, name)
                     target_facts = token.objects.describe()
-                for forced_hash in ("", _LAST_HASH):
+                for forced_hash in ("", _FALLBACK_OAEP_HASH):
                     yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
                     with self._open_token(step, "from") as (source, token):
                         source_facts = token.objects.describe()
@@ -278,18 +295,21 @@ class KeyCopy(Service):
             return _WrappedKey(sealed, data, original, hash_name, point)
 
     def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
-        """Unwrap the key with its original attributes; a copy that differs is deleted. False to try another hash."""
+        """Unwrap the key with its original attributes, and delete a copy that differs from the original.
+
+        Return False if the target could not unwrap the AES key and another OAEP hash should be tried.
+        """
         facts = token.objects.describe()
         original = wrapped.original
-        _check_free(token, original, target)
+        _check_name_unused(token, original, target)
         try:
             aes_key = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
         except DeviceError:
-            if wrapped.hash_name == _LAST_HASH:
+            if wrapped.hash_name == _FALLBACK_OAEP_HASH:
                 raise
             return False
         try:
-            template = {**_template(token, original), **wrapped.public}
+            template = {**_copy_template_for(token, original), **wrapped.public}
             copy = token.uses.unwrap(aes_key, wrapped.data, aes_key_wrap(facts), template)
         except DeviceError as error:
             if not (restrictions := restrictions_of(original)):
@@ -300,6 +320,7 @@ class KeyCopy(Service):
         return True
 
     def _create_public(self, step: Step, key: Key) -> None:
+        """Copy a public key or certificate by creating it on the target from its values."""
         with self._open_token(step, "from") as (source, token):
             original = _find_unchanged(token, key, source)
             values = token.objects.values(original)
@@ -307,21 +328,21 @@ class KeyCopy(Service):
             self._open_token(step, "to") as (target, token),
             explained_storage(target, token, key.identity.object_class),
         ):
-            _check_free(token, original, target)
+            _check_name_unused(token, original, target)
             self.use(KeyLabels).check(target, [key.identity])
-            _check_copy(token, original, token.objects.create({**_template(token, original), **values}))
+            _check_copy(token, original, token.objects.create({**_copy_template_for(token, original), **values}))
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 self.use(CertificateNotes).note_stored(target, token)
 
     def _compare(self, step: Step, original: Key) -> _Comparison:
-        """Give both keys one challenge."""
+        """Give the original and the copy the same random challenge, and compare their answers."""
         from hsmctl.token.io.ecdsa import SignatureVerifier
 
         nonce = secrets.token_bytes(NONCE_BYTES)
         readings = []
         for end in ("from", "to"):
             with self._open_token(step, end) as (replica, token):
-                proved = token.prove(nonce, {original.identity}, among=_with_public_keys(token, original))
+                proved = token.prove(nonce, {original.identity}, among=_identities_for_proof(token, original))
                 readings.append(Reading(replica, Ok(only_related(proved, original))))
         verifier = SignatureVerifier()
         source, target = (
@@ -339,8 +360,8 @@ class KeyCopy(Service):
         )
 
 
-def _with_public_keys(token: Token, key: Key) -> set[Identity]:
-    """Return the names of a key or its copy on this token, and of the public keys that can verify its signature."""
+def _identities_for_proof(token: Token, key: Key) -> set[Identity]:
+    """Return the identity of a key, and those of the public keys on this token that can verify its signature."""
     identities = {key.identity}
     if key.identity.object_class is ObjectClass.PRIVATE:
         for private in token.objects.find(_search_attributes(key)):
@@ -348,8 +369,8 @@ def _with_public_keys(token: Token, key: Key) -> set[Identity]:
     return identities
 
 
-def _with_proof(results: StepResults, key: Key, comparison: _Comparison) -> StepResults:
-    """Return the result of a proof. That of one key never hides that an earlier key was not proved."""
+def _proof_results(results: StepResults, key: Key, comparison: _Comparison) -> StepResults:
+    """Return the step results that record a comparison. A success never overwrites an earlier "not proved"."""
     if not comparison.same:
         not_proved = ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))
         return {"proved": f"not proved: {comparison.why_not}", "not_proved": not_proved}
@@ -359,7 +380,10 @@ def _with_proof(results: StepResults, key: Key, comparison: _Comparison) -> Step
 
 
 def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: TokenFacts) -> None:
-    """Check the direction again, because earlier versions' plans cannot identify a token without a serial number."""
+    """Refuse a copy from an HSM to a software token, for a plan that an earlier release made.
+
+    Such plans cannot identify a token that has no serial number, so the token may have changed since.
+    """
     source = TokenInputs.at(step.inputs, "from")
     target = TokenInputs.at(step.inputs, "to")
     if None in (source.token, target.token) and is_software(target_facts) and not is_software(source_facts):
@@ -375,24 +399,27 @@ def _point_for_nss(token: Token, original: Key) -> dict[str, Value]:
     return {}
 
 
-def _template(token: Token, original: Key) -> dict[str, Value]:
+def _copy_template_for(token: Token, original: Key) -> dict[str, Value]:
     return copy_template(original, to_cloudhsm=token.objects.describe().is_cloudhsm)
 
 
 def _check_copy(token: Token, original: Key, copy: Key, *, delete: bool = True) -> None:
-    """Check that a copy has the length of its original, and no more rights; otherwise delete it."""
+    """Raise an error if a copy has another length than its original, or more rights that cannot be removed.
+
+    Args:
+        delete: Delete the copy in that case.
+    """
     if original.bits and copy.bits and original.bits != copy.bits:
         why = f"the copy has {copy.bits} bits instead of {original.bits}, because the target pads unwrapped keys"
         hint = "copy only keys whose length is a multiple of 8 bytes"
         raise rejected(token, copy, f"cannot copy {original.identity}", why, hint, delete=delete)
-    narrowed(token, copy, _template(token, original), delete=delete)
+    narrowed(token, copy, _copy_template_for(token, original), delete=delete)
 
 
 def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:
-    """Return the object as its token lists it, checked to be the one that was shown.
+    """Return the object as its token lists it now, after checking that it is still the one in the plan.
 
-    Raises:
-        Conflict: The object is gone, or another has its name.
+    Raises Conflict if the object is gone, or another has its name.
     """
     present = _find_one(token, key)
     if key.material is not None and present.material != key.material:
@@ -413,7 +440,7 @@ def _find_one(token: Token, key: Key) -> Key:
     return matches[0]
 
 
-def _check_free(token: Token, key: Key, target: Replica) -> None:
+def _check_name_unused(token: Token, key: Key, target: Replica) -> None:
     identity = key.identity
     if token.objects.find(_search_attributes(key)):
         raise Conflict(

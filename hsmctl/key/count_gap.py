@@ -1,4 +1,8 @@
-"""Whether AWS's counts say that the listing of one HSM may lack keys. This needs no login."""
+"""Warns `key list` if CloudWatch's key counts suggest that the listing may lack keys.
+
+The PKCS#11 library lists the keys of only one HSM. If AWS has counted fewer keys on some HSMs for a while (a *lasting
+gap*), that HSM may be one of them. The counts are read in the background during the listing and need no HSM login.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +19,17 @@ from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _COUNT_SECONDS = 2.0
-"""A listing that takes longer never waits for CloudWatch."""
+"""The time allowed for reading the counts. A listing that takes longer never waits for CloudWatch."""
 _GRACE_SECONDS = 0.3
-"""The longest that a faster one waits."""
+"""The longest time that a faster listing waits for the counts after it has finished."""
 
 
 class CountGapWarnings(Service):
-    """Reads the counts beside a listing. A failure is no error."""
+    """Reads the key counts while a listing runs. If that fails, there is simply no warning."""
 
     def read_ahead(self, cluster_id: str) -> Callable[[], tuple[str, ...]]:
-        """Start to read the counts; the returned function gives the warning about a lasting gap, if there is one."""
-        _ = self.account  # made now, so that both threads use the same answers
+        """Start reading the counts, and return a function that later gives the warning, if there is one."""
+        _ = self.account  # create it now, so that both threads share one cache of AWS's answers
         deadline = self.clock.monotonic() + _COUNT_SECONDS
         reading = FanOut([cluster_id], self._read_warnings, self.clock)
 

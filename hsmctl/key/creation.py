@@ -1,4 +1,8 @@
-"""How far the creation of a key has come, so that a command that is cut short can say whether the key exists."""
+"""Tracks the progress of a key's creation, so that an interrupted command can say whether the key exists.
+
+A command runs inside `follow_creation`, and the service wraps its requests to the token in `track_creation_request`.
+Both reach the same `Creation` through a context variable.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +21,12 @@ class Creation:
     """The state of the key that the running command creates."""
 
     label: str | None = None
-    """Set from the request on, unless the token refuses it."""
+    """The new key's label once the request was sent; None before that, or if the token has refused it."""
     exists: bool = False
 
     @property
     def outcome(self) -> str:
-        """Whether the key exists, with the command that shows it."""
+        """A sentence that says whether the key exists, with the command to check that."""
         if self.label is None:
             return "nothing was created"
         show = Command("key list", cluster=SAME_CLUSTER)
@@ -36,7 +40,7 @@ _CREATION: ContextVar[Creation | None] = ContextVar("creation", default=None)
 
 @contextmanager
 def follow_creation() -> Iterator[Creation]:
-    """The creation of a key inside this context."""
+    """Yield a `Creation` that records the progress of a key that is created inside the block."""
     creation = Creation()
     token = _CREATION.set(creation)
     try:
@@ -47,7 +51,7 @@ def follow_creation() -> Iterator[Creation]:
 
 @contextmanager
 def creating(label: bytes) -> Iterator[None]:
-    """Surround the requests that create a key."""
+    """Record that the block sends the requests that create a key, and afterwards whether they succeeded."""
     creation = _CREATION.get() or Creation()
     creation.label = text(label) or "the key"
     try:
@@ -60,7 +64,7 @@ def creating(label: bytes) -> Iterator[None]:
 
 
 def is_uncertain(error: BaseException) -> bool:
-    """Whether a request that ended with this error may have been carried out."""
+    """Return whether a request that ended with this error may still have been carried out."""
     if isinstance(error, DeviceError):
         return error.is_cut_off
     return isinstance(error, Unreachable | KeyboardInterrupt)

@@ -1,6 +1,7 @@
-"""Derives secrets, as a value or a key: by ECDH with another party's public key, or by HKDF from a secret key.
+"""Derives secrets on a token for `key derive`: by ECDH with another party's public key, or by HKDF.
 
-Each request uses only the named key, once.
+The result is returned as bytes or, for HKDF, stored as a new key. Each request uses only the named key, once. The
+public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit.
 """
 
 from __future__ import annotations
@@ -28,21 +29,29 @@ from hsmctl.token.token_opener import explain_unsupported, find_one
 
 _NOT_REVEALED = frozenset({"CKR_KEY_FUNCTION_NOT_PERMITTED", "CKR_ATTRIBUTE_SENSITIVE", "CKR_TEMPLATE_INCONSISTENT"})
 """Return values of tokens that do not reveal a derived secret."""
-_WRAPPING_KEY = {"class": 4, "key_type": 0x1F, "private": True, "sensitive": True, "extractable": False, "wrap": True}
+_WRAPPING_KEY_TEMPLATE = {
+    "class": 4,
+    "key_type": 0x1F,
+    "private": True,
+    "sensitive": True,
+    "extractable": False,
+    "wrap": True,
+}
+"""The template of a secret AES key that can wrap."""
 
 
 class KeyDerive(Service):
     """Derives secrets."""
 
     def agree(self, replicas: Sequence[Replica], name: KeyName, peer: Peer, *, seconds: float) -> bytes:
-        """The ECDH secret shared with the other party, as a value, without a key derivation function.
+        """Return the raw ECDH secret shared with `peer`; no key derivation function is applied.
 
-        Raises:
-            UsageError: The other party's key uses another curve.
-            DeviceError: The token refused.
+        Raises UsageError if the other party's key uses another curve.
+
+        Raises DeviceError if the token refused.
         """
 
-        def work(replica: Replica, token: Token) -> bytes:
+        def agree_on_token(replica: Replica, token: Token) -> bytes:
             key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             if key.curve and key.curve != peer.curve:
                 raise UsageError(
@@ -51,13 +60,18 @@ class KeyDerive(Service):
             mechanism = Mechanism(name="ECDH1_DERIVE", public=peer.point)
             with explained_use(token, "derive", key, mechanism):
                 if token.objects.describe().is_cloudhsm:
-                    return self._through_wrapping(replica, token, key, mechanism, peer.size)
+                    return self._extract_secret_by_wrapping(replica, token, key, mechanism, peer.size)
                 return token.uses.agree(key, mechanism, peer.size)
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, agree_on_token)
 
-    def _through_wrapping(self, replica: Replica, token: Token, key: Key, mechanism: Mechanism, size: int) -> bytes:
-        """On CloudHSM a derived key is always sensitive, so it is wrapped with a transport key of a known value."""
+    def _extract_secret_by_wrapping(
+        self, replica: Replica, token: Token, key: Key, mechanism: Mechanism, size: int
+    ) -> bytes:
+        """Derive the secret on CloudHSM, where a derived key is always sensitive and cannot be read.
+
+        The secret is wrapped with a temporary AES key whose value is generated here, and then unwrapped locally.
+        """
         self.connection.check_may_write()
         transport = self.use(TransportKeys)
         wrapping_value = secrets.token_bytes(32)
@@ -67,7 +81,7 @@ class KeyDerive(Service):
             secret = token.uses.derive(
                 key, mechanism, {**names, "key_type": 0x10, "bits": 8 * size, "extractable": True}
             )
-            wrapping_key = token.objects.create({**names, **_WRAPPING_KEY, "value": wrapping_value})
+            wrapping_key = token.objects.create({**names, **_WRAPPING_KEY_TEMPLATE, "value": wrapping_value})
             wrapped = token.uses.wrap(wrapping_key, secret, aes_key_wrap(token.objects.describe())).data
         return KeyFormats().unwrapped(wrapping_value, wrapped)[:size]
 
@@ -81,7 +95,7 @@ class KeyDerive(Service):
         """
         self.use(CloudHsmLimits).check(replicas, "derive the secret", lambda hsm: hsm.using(mechanism))
 
-        def work(replica: Replica, token: Token) -> bytes:
+        def expand_on_token(replica: Replica, token: Token) -> bytes:
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             try:
                 with explain_unsupported(token, f"{replica.name} does not support HKDF", [mechanism.name], DERIVES):
@@ -106,7 +120,7 @@ class KeyDerive(Service):
                     ckr=error.ckr,
                 ) from error
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, expand_on_token)
 
     def key(
         self,
@@ -133,7 +147,7 @@ class KeyDerive(Service):
         }
         break_glass = self.connection.check_may_write()
 
-        def work(replica: Replica, token: Token) -> Key:
+        def derive_on_token(replica: Replica, token: Token) -> Key:
             check_name_is_free(self.connection, token, replica, wanted, ObjectClass.SECRET)
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(key.identity)}
@@ -142,4 +156,4 @@ class KeyDerive(Service):
             with creating(wanted.label), explain_unsupported(token, what, [mechanism.name], DERIVES):
                 return narrowed(token, token.uses.derive(key, mechanism, template), template)
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, derive_on_token)

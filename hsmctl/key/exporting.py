@@ -1,4 +1,9 @@
-"""Exports what is not secret: public keys, certificates, JSON Web Keys, and references to private keys."""
+"""Exports what is not secret: public keys, certificates, JSON Web Keys, and references to private keys.
+
+`key export` calls this service and writes the result. The name of a private key gives its public key; secret keys are
+refused. The public methods take `replicas`, the HSMs or tokens to try in turn, and also return the first named object,
+for the command's output.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,7 @@ from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
-_EXPORTED = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PRIVATE, ObjectClass.SECRET)
+_SEARCHED_CLASSES = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PRIVATE, ObjectClass.SECRET)
 
 
 class KeyExport(Service):
@@ -33,33 +38,38 @@ class KeyExport(Service):
     def public(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], encoding: str, *, seconds: float
     ) -> tuple[Key, bytes, tuple[str, ...]]:
-        """Return the first object, the public keys or certificates of all in one file, and warnings about renewed ones.
+        """Encode the public keys or certificates of `names` as the content of one file.
 
-        Raises:
-            UsageError: An object is secret, or does not exist in this format.
+        Return the first object, that content, and warnings about certificates for which a newer one is stored.
+
+        Raises UsageError if an object is secret, or cannot be written in this format.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Key, bytes, tuple[str, ...]]:
-            keys = [_exportable(replica, token, name) for name in names]
+        def encode_objects(replica: Replica, token: Token) -> tuple[Key, bytes, tuple[str, ...]]:
+            keys = [_find_exportable(replica, token, name) for name in names]
             warnings: tuple[str, ...] = ()
             for key in keys:
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
                     warnings += renewal_warnings(token, key, token.objects.values(key).get("value", b""))
             return keys[0], b"".join(_encode_public_part(token, key, encoding) for key in keys), warnings
 
-        return self.connection.token_opener.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, encode_objects)
 
     def web_keys(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], *, kid: str, algorithm: str, seconds: float
     ) -> tuple[Key, list[dict[str, str]]]:
-        """Return the first object, and the JWK of each; `kid` is thumbprint, label or id.
+        """Return the first named object, and the JSON Web Key (JWK) of each.
 
-        Raises:
-            UsageError: As in `public`; or the algorithm does not fit a key, or the keys have no distinct `kid`.
+        Raises UsageError if an object is secret or has no JWK form, the algorithm does not fit a key, or two keys get
+        the same `kid`.
+
+        Args:
+            kid: What to use as each JWK's `kid`: "thumbprint", "label" or "id".
+            algorithm: The JWK's `alg`; empty for the default of the key's type.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Key, list[dict[str, str]]]:
-            keys = [_exportable(replica, token, name) for name in names]
+        def build_web_keys(replica: Replica, token: Token) -> tuple[Key, list[dict[str, str]]]:
+            keys = [_find_exportable(replica, token, name) for name in names]
             by_kid: dict[str, dict[str, str]] = {}
             for key in keys:
                 jwk = _web_key(token, key, kid, algorithm)
@@ -68,7 +78,7 @@ class KeyExport(Service):
                     raise UsageError("cannot write the JWK set", why, "name each key once, and omit --kid")
             return keys[0], list(by_kid.values())
 
-        return self.connection.token_opener.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, build_web_keys)
 
     def reference_pem(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
         """Return a private key, and the file by which CloudHSM's OpenSSL engine and provider find it.
@@ -78,10 +88,10 @@ class KeyExport(Service):
         """
         from hsmctl.key.cluster_keys import ClusterKeys, matching  # slow to import
 
-        def look(replica: Replica, token: Token) -> tuple[Replica, Key]:
+        def find_private_key(replica: Replica, token: Token) -> tuple[Replica, Key]:
             return replica, find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
 
-        replica, key = self.connection.token_opener.look(replicas, seconds, look)
+        replica, key = self.connection.token_opener.look(replicas, seconds, find_private_key)
         if not replica.cluster_id:
             why = f"only CloudHSM has them, and the token {replica.name} has no cluster setting"
             hint = f"OpenSSL's PKCS#11 engine and provider take the key's URI: {shell_word(uri_of(key.identity))}"
@@ -100,8 +110,8 @@ class KeyExport(Service):
             return key, session.reference_pem(reports[0].reference, encoding).encode()
 
 
-def _exportable(replica: Replica, token: Token, name: KeyName) -> Key:
-    key = find_one(token, name, _EXPORTED, replica.name)
+def _find_exportable(replica: Replica, token: Token, name: KeyName) -> Key:
+    key = find_one(token, name, _SEARCHED_CLASSES, replica.name)
     if key.identity.object_class is ObjectClass.SECRET:
         hint: str = Command(
             "key wrap", name.text, cluster=SAME_CLUSTER, options={"--by": Blank("WRAPPING_KEY"), "--out": Blank("FILE")}
@@ -122,7 +132,7 @@ def _web_key(token: Token, key: Key, kid: str, algorithm: str) -> dict[str, str]
     if key.key_type == "ML-DSA":
         raise UsageError("cannot write an ML-DSA key as JWK", "hsmctl supports only pem and der", "--format pem")
     public = load_public_key(public_key_of(token, key))
-    jwk = described_jwk(public, algorithm, signs=_signs(token, key))
+    jwk = described_jwk(public, algorithm, signs=_is_signing_key(token, key))
     if kid == "thumbprint":
         return jwk
     name = text(key.identity.label) if kid == "label" else key.identity.key_id.hex()
@@ -131,8 +141,11 @@ def _web_key(token: Token, key: Key, kid: str, algorithm: str) -> dict[str, str]
     return {**jwk, "kid": name}
 
 
-def _signs(token: Token, key: Key) -> bool:
-    """Return whether a key is for signatures. A disabled key counts as that: its signatures are still verified."""
+def _is_signing_key(token: Token, key: Key) -> bool:
+    """Return whether a key is for signatures.
+
+    A disabled key counts as one, because its signatures are still verified.
+    """
     uses = key.attributes.intersection(USES)
     if not uses:  # the public key of a pair for key agreement has none
         uses = pair_of(token, key).key.attributes.intersection(USES)

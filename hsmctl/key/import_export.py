@@ -1,4 +1,10 @@
-"""Imports keys and certificates from files."""
+"""Stores keys and certificates from files on a token, for `key import` and `key cert import`.
+
+`Imported` is the parsed content of a file, with a PKCS#11 template, and `ImportOptions` (`wanted`) has the operator's
+label, id and attributes. A key is first created from its plain value. If the token refuses that, or the key is to have
+a quorum, it is wrapped locally and unwrapped on the token with temporary *transport keys*. Exports are in
+`exporting.py`.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +62,7 @@ _NO_PLAINTEXT = frozenset(
 _KEY_WRAP = Mechanism(name="AES_KEY_WRAP_PAD")
 _WRITE_SECONDS = 1.0
 """CloudHSM stores one certificate a second, and libraries before 5.18 fail instead of waiting."""
-_KIND = ("class", "key_type")
+_TYPE_ATTRIBUTES = ("class", "key_type")
 _EDWARDS = 0x40
 _MONTGOMERY = 0x41
 
@@ -71,22 +77,23 @@ class KeyImportExport(Service):
 
         A secret is wrapped first if the token requires that.
 
-        Raises:
-            UsageError: The requested attributes contradict each other (`import_attributes`).
-            Conflict: The label or id is already in use, or the token gives the key more rights (`narrowed`).
-            DeviceError: The token refused.
+        Raises UsageError if the requested attributes contradict each other.
+
+        Raises Conflict if the label or id is already in use, or the token gives the key more rights than requested.
+
+        Raises DeviceError if the token refused.
         """
         template = import_template(imported, wanted)
         if wanted.access.has_quorum:
             unwrap_words(_KEY_WRAP, template, wanted.access)  # refuses a type or label before anything is created
         limits = self.use(CloudHsmLimits)
         limits.check(replicas, f"import {imported.says}", lambda hsm: hsm.storing(template))
-        with _key_alone_advised(imported):
+        with _suggest_key_only_import(imported):
             for certificate in certificate_templates(imported, wanted):
                 limits.check(replicas, "import the certificates", partial(CloudHsm.storing, template=certificate))
         break_glass = self.connection.check_may_write()
 
-        def work(replica: Replica, token: Token) -> tuple[Key, ...]:
+        def import_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
             check_name_is_free(self.connection, token, replica, wanted, imported.object_class)
             _check_same_pair(replica, token, imported, wanted)
             self.use(TransportKeys).delete_leftovers(replica, token)
@@ -94,20 +101,20 @@ class KeyImportExport(Service):
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
             with (
                 creating(wanted.label),
-                self._certificates_stored(replica, token, imported, wanted) as certificates,
+                self._store_certificates(replica, token, imported, wanted) as certificates,
                 explained_storage(replica, token, imported.object_class),
-                self._public_half(replica, token, imported, wanted),
+                self._create_public_half(replica, token, imported, wanted),
             ):
                 if wanted.access.has_quorum:
-                    key = self._unsealed(replica, token, imported, template, wanted.access)
+                    key = self._import_by_unwrapping(replica, token, imported, template, wanted.access)
                 else:
-                    key = self._created(replica, token, imported, template)
+                    key = self._create_object(replica, token, imported, template)
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
             if certificates or imported.object_class is ObjectClass.CERTIFICATE:
                 self.use(CertificateNotes).note_stored(replica, token)
             return key, *certificates
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, import_on_token)
 
     def import_chain(
         self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float
@@ -124,35 +131,35 @@ class KeyImportExport(Service):
             )
         break_glass = self.connection.check_may_write()
 
-        def work(replica: Replica, token: Token) -> tuple[Key, ...]:
-            if _same_certificate(token, import_template(imported, wanted)) is None:
+        def store_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
+            if _find_stored_certificate(token, import_template(imported, wanted)) is None:
                 check_name_is_free(self.connection, token, replica, wanted, imported.object_class)
                 _check_same_pair(replica, token, imported, wanted)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
             details = {"class": imported.object_class, "algorithm": imported.says, "break_glass": break_glass}
             self.journal.append("key-import", {**fields, **details})
-            with creating(wanted.label), self._certificates_stored(replica, token, imported, wanted) as certificates:
+            with creating(wanted.label), self._store_certificates(replica, token, imported, wanted) as certificates:
                 stored = tuple(certificates)
             self.journal.append("key-imported", fields)
             self.use(CertificateNotes).note_stored(replica, token)
             return stored
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, store_on_token)
 
     @contextmanager
-    def _certificates_stored(
+    def _store_certificates(
         self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
     ) -> Iterator[list[Key]]:
-        """Store a certificate and its issuers, and delete the new ones if one of them or their key is refused.
+        """Store the file's certificates and yield them; delete the new ones if storing or the block is refused.
 
-        They come before the key, so that an interrupted import can be repeated.
+        They are stored before the key, so that an interrupted import can be repeated.
         """
         certificates = []
         created: list[Key] = []
         try:
-            with _key_alone_advised(imported), explained_storage(replica, token, ObjectClass.CERTIFICATE):
+            with _suggest_key_only_import(imported), explained_storage(replica, token, ObjectClass.CERTIFICATE):
                 for index, template in enumerate(certificate_templates(imported, wanted)):
-                    certificate = _same_certificate(token, template)
+                    certificate = _find_stored_certificate(token, template)
                     if certificate is None:
                         if index and imported.object_class is ObjectClass.CERTIFICATE:
                             template["label"] = _free_issuer_label(token, wanted.label, index)
@@ -177,22 +184,28 @@ class KeyImportExport(Service):
         return write()
 
     @contextmanager
-    def _public_half(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> Iterator[None]:
-        """Create the public key of a private one that does not show it, and delete it if the private one is refused."""
+    def _create_public_half(
+        self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
+    ) -> Iterator[None]:
+        """Create the public key object for a private key that does not expose its public key.
+
+        An existing one is kept. A new one is deleted again if the token refuses the private key in the block.
+        """
         public_keys: Sequence[Key] = ()
         if imported.public:
             public_keys = token.objects.find({"class": 2, "id": wanted.key_id})
         if imported.public is None or any(shown_public_key(token, key) == imported.public_key for key in public_keys):
             yield
             return
-        public_key = self._created(replica, token, imported.public, public_template(imported.public, wanted))
+        public_key = self._create_object(replica, token, imported.public, public_template(imported.public, wanted))
         try:
             yield
         except (Conflict, DeviceError):
             token.objects.destroy(public_key)
             raise
 
-    def _created(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
+    def _create_object(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
+        """Create the object from its plain value, or by unwrapping if the token refuses plain secrets."""
         template = {**template, **_token_key_type(token, template)}
         try:
             return narrowed(token, token.objects.create(template), template)
@@ -206,17 +219,19 @@ class KeyImportExport(Service):
                     "key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}
                 )
                 raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error
-        return self._unsealed(replica, token, imported, template, OWNER_ONLY)
+        return self._import_by_unwrapping(replica, token, imported, template, OWNER_ONLY)
 
-    def _unsealed(
+    def _import_by_unwrapping(
         self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value], access: KeyAccess
     ) -> Key:
-        """Wrap the key here with a temporary key pair of the token, and unwrap it there."""
+        """Wrap the key locally for a temporary key pair of the token, and unwrap it on the token."""
         facts = token.objects.describe()
         transport = self.use(TransportKeys)
         wrap = aes_key_wrap(facts)
         hash_name = oaep_hash(facts)
-        attributes = {name: value for name, value in template.items() if name not in imported.template or name in _KIND}
+        attributes = {
+            name: value for name, value in template.items() if name not in imported.template or name in _TYPE_ATTRIBUTES
+        }
         with transport.temporary(replica, token) as name:
             values = transport.create_key_pair(token, name)
             sealed, data = KeyFormats().seal(
@@ -231,13 +246,16 @@ class KeyImportExport(Service):
 
 
 def _free_issuer_label(token: Token, label: bytes, first_number: int) -> bytes:
-    """The first numbered label that no certificate has; after a renewal, the old issuers may still be stored."""
+    """Return the first numbered issuer label that is unused; after a renewal, old issuers may still be stored."""
     labels = (issuer_label(label, number) for number in count(first_number))
     return next(candidate for candidate in labels if not token.objects.find({"class": 1, "label": candidate}))
 
 
-def _same_certificate(token: Token, template: Mapping[str, Value]) -> Key | None:
-    """The stored copy of a certificate; that of a key must have the key's id. Keys share their issuers."""
+def _find_stored_certificate(token: Token, template: Mapping[str, Value]) -> Key | None:
+    """Return the token's copy of a certificate, or None.
+
+    A key's own certificate must also have the key's id. Issuers have no id and are shared between keys.
+    """
     digest = _fingerprint(template)
     for stored in token.objects.find({"class": template["class"]}):
         if stored.material and stored.material.digest == digest and template["id"] in (b"", stored.identity.key_id):
@@ -248,7 +266,7 @@ def _same_certificate(token: Token, template: Mapping[str, Value]) -> Key | None
 def _check_certificate_label(
     replica: Replica, token: Token, template: Mapping[str, Value], wanted: ImportOptions
 ) -> None:
-    """Refuse a label that is in use. For the same certificate, name the id with which the import is completed."""
+    """Refuse a label that is in use. If the same certificate has it, suggest the --id that links the key to it."""
     if wanted.allow_duplicate:
         return
     for stored in token.objects.find({"class": template["class"], "label": template["label"]}):
@@ -263,8 +281,8 @@ def _fingerprint(certificate: Mapping[str, Value]) -> bytes:
 
 
 @contextmanager
-def _key_alone_advised(imported: Imported) -> Iterator[None]:
-    """If a token does not take the certificates of a file, name the way around that."""
+def _suggest_key_only_import(imported: Imported) -> Iterator[None]:
+    """If the block fails on the certificates of a private key, add --kind private to the error's hint."""
     try:
         yield
     except (DeviceError, UsageError) as error:
@@ -288,7 +306,10 @@ def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted:
 
 
 def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str, int]:
-    """The key type of an X25519 key: Montgomery in PKCS#11 3.0, Edwards in SoftHSM."""
+    """Return the override of an X25519 key's type for this token; empty if none is needed.
+
+    PKCS#11 3.0 calls the type Montgomery, but SoftHSM expects Edwards.
+    """
     if template.get("key_type") != _MONTGOMERY or token.objects.describe().offers("EC_MONTGOMERY_KEY_PAIR_GEN"):
         return {}
     return {"key_type": _EDWARDS}

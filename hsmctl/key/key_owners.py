@@ -1,6 +1,8 @@
-"""Whose keys a command does not see: a crypto user sees only its own keys, those shared with it, and public keys.
+"""Finds out which other crypto users exist on a cluster, and which of them has a key that was not found.
 
-This only finds out what to tell the operator. No key is used, no password is asked for, and a failure is no error.
+A crypto user sees only its own keys, those shared with it, and public keys. Key commands use this service only to
+improve their messages, for example to suggest --crypto-user. No key is used, no password is prompted for, and callers
+ignore a failure.
 """
 
 from __future__ import annotations
@@ -24,8 +26,8 @@ from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 
-_CLOSING_SECONDS = 1.0
-"""The time after its deadline in which a search hands over what it has."""
+_GRACE_SECONDS = 1.0
+"""Extra seconds after the deadline in which a search can still return its partial result."""
 
 
 class PossibleOwners(NamedTuple):
@@ -33,18 +35,21 @@ class PossibleOwners(NamedTuple):
 
     owners: tuple[str, ...]
     not_searched: tuple[str, ...]
-    """Without KMS's user, as whom nobody else logs in."""
+    """The users whose keys could not be searched, except KMS's user, as whom nobody else may log in."""
     is_inconsistent: bool
-    """Whether the user itself has such a key, but not on every HSM."""
+    """Whether the command's own user has such a key, but not on every HSM."""
 
 
 class KeyOwners(Service):
     """Asks cloudhsm-cli about the other crypto users of a cluster."""
 
     def users_ahead(self, cluster_id: str) -> Callable[[], tuple[str, ...] | None]:
-        """Start to read the names of the crypto users, which needs no login; the result gives them, or None."""
-        _ = self.connection.clients, self.connection.console  # made now, so that both threads use one connection
-        reading = FanOut([cluster_id], self._users, self.clock)
+        """Start reading the names of the crypto users in the background; this needs no login.
+
+        Return a function that waits for the names, and gives None if they could not be read.
+        """
+        _ = self.connection.clients, self.connection.console  # create them now, so that both threads use one connection
+        reading = FanOut([cluster_id], self._read_user_names, self.clock)
 
         def users() -> tuple[str, ...] | None:
             for _, outcome in reading.outcomes(deadline_for_extras(self.clock)):
@@ -55,23 +60,22 @@ class KeyOwners(Service):
         return users
 
     def search(self, replica: Replica, name: KeyName, seconds: float) -> PossibleOwners:
-        """Look for a key that the replica's user does not see, as that user and the others whose passwords are stored.
+        """Search for a key that PKCS#11 did not find, as the replica's user and all users with stored passwords.
 
-        Raises:
-            HsmctlError: no client host could list the cluster's users.
+        Raises HsmctlError if no client host could list the cluster's users.
         """
         login = self.connection.login(replica)
         user = login.user.lower()
         deadline = self.clock.monotonic() + seconds
         list_keys = partial(self._list_keys, replica.cluster_id, login, name, deadline)
-        listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
+        listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
         named = [key for key in listing.keys if _has_name(key, name)]
         is_inconsistent = any(key.is_visible_to(user) and key.coverage == INCONSISTENT for key in named)
         owners = {key.owner for key in named if not key.is_visible_to(user)} - {""}
         unlisted = (other.user for other in listing.unlisted if other.reason is not UnlistedReason.KMS)
         return PossibleOwners(tuple(sorted(owners)), tuple(sorted(set(unlisted) - {user})), is_inconsistent)
 
-    def _users(self, cluster_id: str) -> tuple[str, ...]:
+    def _read_user_names(self, cluster_id: str) -> tuple[str, ...]:
         with self.connection.console.open(cluster_id) as console:
             return tuple(user.name for user in console.users() if user.may_own_keys)
 
@@ -79,10 +83,10 @@ class KeyOwners(Service):
         listings = self.use(KeyListings)
         with self.connection.console.open(cluster_id) as console:
             logins = listings.logins(cluster_id, console.users(), first=login)
-            return listings.through(console, logins, deadline=deadline, having=_attributes_in(name))
+            return listings.through(console, logins, deadline=deadline, having=_cli_filter_for(name))
 
 
-def _attributes_in(name: KeyName) -> dict[str, str]:
+def _cli_filter_for(name: KeyName) -> dict[str, str]:
     """Return the filter of cloudhsm-cli for a name; it has none for fingerprints."""
     if name.reference:
         return {"key-reference": name.reference}

@@ -1,7 +1,9 @@
-"""Finds the public key of a private one. Public keys are DER.
+"""Finds the public key that belongs to a private key on a token, for certificates, exports and signatures.
 
-An RSA key shows it, and so does an EC key on CloudHSM. For other keys it is in a public object or, after keytool, only
-in a certificate. A unique id joins the two. Otherwise the private key signs random data to decide.
+PKCS#11 does not link the two *halves* of a pair. An RSA private key exposes its public values, and so does an EC key on
+CloudHSM. For other keys they are in a public key object or, after keytool, only in a certificate. A unique id
+identifies that object; otherwise the private key signs random data, and the candidate that verifies the signature wins.
+All public keys here are DER, and empty bytes mean unknown.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pai
 
 
 def known_public_key(token: Token, key: Key) -> bytes:
-    """Return the public key of an object as far as it is known without using a key; else empty."""
+    """Return an object's public key from its own values or by its unique id, without signing; else empty."""
     if public_key := shown_public_key(token, key):
         return public_key
     if not key.identity.key_id:
@@ -38,17 +40,16 @@ def known_public_key(token: Token, key: Key) -> bytes:
     if sum(other.identity.object_class is ObjectClass.PRIVATE for other in same_id) != 1:
         return b""
     halves = [other for other in same_id if other.identity.object_class is ObjectClass.PUBLIC]
-    public_keys = _all_shown(token, halves or same_id)
+    public_keys = _distinct_public_keys(token, halves or same_id)
     if len(public_keys) == 1:
         return public_keys[0]
     return b""
 
 
 def public_key_of(token: Token, key: Key) -> bytes:
-    """Return the public key of an object.
+    """Return the public key of an object, if necessary by making a test signature.
 
-    Raises:
-        Conflict: It is not on the token.
+    Raises Conflict if the public key is not on the token.
     """
     if public_key := known_public_key(token, key):
         return public_key
@@ -58,14 +59,13 @@ def public_key_of(token: Token, key: Key) -> bytes:
             return public_key
     elif reported := reported_public_key(token, key):
         return reported
-    raise _missing(key)
+    raise _missing_public_key_error(key)
 
 
 def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes:
-    """Return the one of these public keys that belongs to an object; empty if none does.
+    """Return the one of `candidates` that is the public key of `key`; empty if none is.
 
-    Raises:
-        Conflict: The object's public key is not on the token, and it may not sign.
+    Raises Conflict if the key's public key is not on the token and the key may not sign.
     """
     public_key = known_public_key(token, key)
     if not public_key and "sign" in key.attributes:
@@ -97,7 +97,10 @@ def token_fingerprint(public_key: bytes) -> bytes:
 
 
 def public_fingerprints(pair: KeyGroup) -> set[bytes]:
-    """Return what the listing shows of a pair's public key; of several candidates for it, nothing."""
+    """Return the fingerprints of a pair's public key that the listing has.
+
+    The public key object is ignored if there are several candidates for it.
+    """
     halves = [pair.key]
     if len(pair.public) == 1:
         halves += pair.public
@@ -106,7 +109,10 @@ def public_fingerprints(pair: KeyGroup) -> set[bytes]:
 
 
 def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
-    """Find a private key under its present label, without using it. Return None if no key or several may be it."""
+    """Find a private key again after its label may have changed, without using it.
+
+    Return None if no key matches, or several do.
+    """
     fingerprint = token_fingerprint(public_key)
     is_recognizable = private.identity.key_id or private.material
     search = KeySearch.on(token)
@@ -143,7 +149,7 @@ def signer(token: Token, private: Key) -> Sign:
     return sign
 
 
-def _all_shown(token: Token, keys: Sequence[Key]) -> list[bytes]:
+def _distinct_public_keys(token: Token, keys: Sequence[Key]) -> list[bytes]:
     return list(dict.fromkeys(filter(None, (shown_public_key(token, key) for key in keys))))
 
 
@@ -161,7 +167,10 @@ def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
 
 
 def reported_public_key(token: Token, key: Key) -> bytes:
-    """Return the public key that the token's own values join to a key that cannot sign."""
+    """Return the public key object's value if it is matched to `key` by public value or check value; else empty.
+
+    This needs no signature, so it also works for a key that cannot sign.
+    """
     _, public, joined_by = pair_of(token, key)
     is_sure = len(public) == 1 and joined_by in (JoinedBy.PUBLIC_VALUE, JoinedBy.CHECK_VALUE)
     if is_sure:
@@ -195,7 +204,7 @@ def named_alike(token: Token, key: Key) -> list[Key]:
     return [other for other in dict.fromkeys(objects) if other.identity.object_class in classes]
 
 
-def _missing(key: Key) -> Conflict:
+def _missing_public_key_error(key: Key) -> Conflict:
     why = "the private key does not expose it, and there is no matching public key or certificate"
     hint = Command(
         "key import",

@@ -1,6 +1,8 @@
-"""What sync checks have found about the keys of a cluster, for the commands that name keys.
+"""Looks up what earlier sync checks have found wrong with single keys of a cluster.
 
-A listing shows the keys of one HSM, so it cannot tell that the label of a key which that HSM lacks is in use.
+A PKCS#11 listing shows the keys of only one HSM, so it misses a key that this HSM lacks. `key list` and `key show` use
+the stored findings to mention such keys. Commands that assign a label use them to refuse one that such a key still has.
+An *open problem* is a stored finding that no later check has closed; its `subject` says whose keys it is about.
 """
 
 from __future__ import annotations
@@ -19,20 +21,22 @@ from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 
 
 class KeyProblems(Service):
-    """Reads the open problems of single keys. All methods raise the errors of `recall`."""
+    """Reads the open problems of keys. Every method raises an error if the stored checks cannot be read."""
 
     def sentences(self, cluster_id: str, label: bytes, reference: str = "") -> tuple[str, ...]:
         """Return what is wrong with the keys that have this label or reference, and when that was seen."""
         names = {text(label), reference} - {""}
-        problems = (problem for key, problem in self._problems(cluster_id) if names & {key.label, key.reference})
-        return tuple(dict.fromkeys(map(self._sentence, problems)))
+        problems = (
+            problem for key, problem in self._open_key_problems(cluster_id) if names & {key.label, key.reference}
+        )
+        return tuple(dict.fromkeys(map(self._describe, problems)))
 
     def left_out(self, cluster_id: str, users: Iterable[str], listed: Iterable[Key]) -> tuple[str, ...]:
-        """Return the labels of the missing keys of these users that a listing lacks."""
+        """Return the labels of the keys of `users` that a check found missing on an HSM and that `listed` lacks."""
         subjects = set(map(keys_of, users))
         missing = [
             key
-            for key, problem in self._problems(cluster_id)
+            for key, problem in self._open_key_problems(cluster_id)
             if _is_missing(problem) and problem.finding.subject in subjects
         ]
         if not missing:
@@ -43,19 +47,23 @@ class KeyProblems(Service):
     def kept_labels(
         self, cluster_id: str, new: Iterable[Identity], restored: Collection[str] = ()
     ) -> tuple[Precondition, ...]:
-        """Return a failed check for each label of the `new` objects that a key keeps which a check has found missing.
+        """Return a failed precondition for each label in `new` that belongs to a key found missing on an HSM.
 
-        `restored` are the references of keys that come back from a clone. A certificate may have the label of a key.
+        Keys and certificates are compared separately, because a certificate may have the label of a key.
+
+        Args:
+            new: The class, id and label of the objects that are about to be created or renamed.
+            restored: The references of keys that are being copied back from a clone; they are no conflict.
         """
         wanted = {(object_class == ObjectClass.CERTIFICATE, text(label)) for object_class, _, label in new if label}
         failures = {}
-        for key, problem in self._problems(cluster_id):
+        for key, problem in self._open_key_problems(cluster_id):
             is_wanted = (key.object_class == ObjectClass.CERTIFICATE, key.label) in wanted
             if is_wanted and _is_missing(problem) and key.reference not in restored:
-                failures[key.label] = self._failure(cluster_id, key.label, problem)
+                failures[key.label] = self._label_conflict(cluster_id, key.label, problem)
         return tuple(failures.values())
 
-    def _problems(self, cluster_id: str) -> list[tuple[SeenKey, OpenProblem]]:
+    def _open_key_problems(self, cluster_id: str) -> list[tuple[SeenKey, OpenProblem]]:
         """Return the keys with open problems, except those that were being copied or that hsmctl has deleted."""
         if not cluster_id:
             return []
@@ -66,16 +74,16 @@ class KeyProblems(Service):
             if problem.finding.key and not problem.finding.is_new and not problem.deleted_in
         ]
 
-    def _sentence(self, problem: OpenProblem) -> str:
+    def _describe(self, problem: OpenProblem) -> str:
         sentence = f"{problem.finding.says} (sync check, {age(self.clock.now(), problem.found_in.at)} ago)"
         if problem.vanished_in:
             sentence += "; a later check no longer listed it"
         return sentence
 
-    def _failure(self, cluster_id: str, label: str, problem: OpenProblem) -> Precondition:
+    def _label_conflict(self, cluster_id: str, label: str, problem: OpenProblem) -> Precondition:
         dismiss = Command("sync dismiss", label, cluster=cluster_id, options={"--reason": Blank("TEXT")})
         fix = "choose another label; only if no HSM has that key any more: " + dismiss
-        return kept_label(label, self._sentence(problem), fix)
+        return kept_label(label, self._describe(problem), fix)
 
 
 def _is_missing(problem: OpenProblem) -> bool:

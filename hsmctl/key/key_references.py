@@ -1,4 +1,8 @@
-"""Finds the key that a key-reference of cloudhsm-cli names."""
+"""Lets the operator name a key by its key reference, the hexadecimal number that cloudhsm-cli shows.
+
+PKCS#11 does not know key references. When a key command is given one, this service asks cloudhsm-cli for the key's
+class, id and label, and returns a `KeyName` whose URI finds exactly that key through PKCS#11.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +26,13 @@ class KeyReferences(Service):
     """Translates key-references for PKCS#11, which does not know them."""
 
     def resolve(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> KeyName:
-        """The name by which PKCS#11 finds the key with a key-reference; a label that looks like one comes first.
+        """Return a name by which PKCS#11 finds the key that `name` refers to.
 
-        Raises:
-            Conflict: No key has this key-reference, or PKCS#11 cannot tell it from another key, or cloudhsm-cli
-                could not be asked.
+        `name` is returned unchanged if it is no key reference, if the token is no cluster, or if a key has that text as
+        its label.
+
+        Raises Conflict if no key has this reference, PKCS#11 cannot tell it from another key, or cloudhsm-cli cannot be
+        used.
         """
         if not name.reference or not replicas or not replicas[0].cluster_id:
             return name

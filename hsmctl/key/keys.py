@@ -1,4 +1,10 @@
-"""List and create keys on a cluster or token, and check that every replica has them."""
+"""Lists, searches and generates keys on a cluster or token, and waits until every HSM has a new key.
+
+Most key commands build on this service. A *replica* is one HSM or token whose keys can be read separately; a real
+cluster is usually a single replica, because PKCS#11 shows it as one token. In that case `KeyCoverage` finds out whether
+every HSM has a new key, which is called its *coverage*. A key's `identity` is its class, id and label, and its
+`material` is its fingerprint.
+"""
 
 from __future__ import annotations
 
@@ -42,9 +48,9 @@ class Listing:
     replica: Replica
     inventory: Inventory
     no_library: NoLibrary | None = None
-    """Why cloudhsm-cli has listed them instead."""
+    """Set if no client host has the PKCS#11 library, so that cloudhsm-cli listed the keys instead."""
     reports: tuple[ReportedKey, ...] | None = None
-    """What it has said of them then."""
+    """The reports of cloudhsm-cli, if it listed the keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,17 +63,17 @@ class CreatedKeys:
     missing_on: tuple[str, ...]
     """Replicas that did not list them in time, or could not be read."""
     fingerprints: Mapping[tuple[Identity, Material | None], str] = field(default_factory=dict)
-    """The `x-fingerprint` of URIs (`fingerprints_for_uris`)."""
+    """The `x-fingerprint` values for the URIs of keys that share their name with another key."""
     coverage: Coverage | None = None
     """What is known about the HSMs of a cluster that is seen as one token."""
 
     @property
     def late(self) -> bool:
-        """Return whether an HSM or token is known not to have listed them in time."""
+        """Whether an HSM or token is known not to have listed the new objects in time."""
         return bool(self.missing_on) or (self.coverage is not None and self.coverage.everywhere is False)
 
     def fingerprint(self, key: Key) -> str:
-        """Return what the URI of this key needs."""
+        """Return the fingerprint that makes this key's URI unique; empty if none is needed."""
         return self.fingerprints.get((key.identity, key.material), "")
 
 
@@ -95,11 +101,11 @@ class Keys(Service):
         opener = self.connection.token_opener
         deadline = opener.deadline(replicas, seconds)
         for index, replica in enumerate(replicas):
-            share = time_share(deadline, self.clock, len(replicas) - index - 1)
+            replica_seconds = time_share(deadline, self.clock, len(replicas) - index - 1)
             try:
-                return opener.look([replica], share, read)
-            except (Conflict, DeviceError, Unreachable) as failed:
-                error = failed
+                return opener.look([replica], replica_seconds, read)
+            except (Conflict, DeviceError, Unreachable) as failure:
+                error = failure
                 if replica.absent:
                     error = Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         raise error
@@ -119,14 +125,20 @@ class Keys(Service):
             return Listing(replica=replica, inventory=inventory, no_library=no_library, reports=reports)
 
     def one_console(self, replicas: Sequence[Replica]) -> AbstractContextManager[None]:
-        """Let the check before the library's login, and what is asked afterwards, use one start of cloudhsm-cli."""
+        """Return a context in which all requests to the cluster share one start of cloudhsm-cli.
+
+        That includes the check that precedes the PKCS#11 login.
+        """
         cluster_id = replicas[0].cluster_id if replicas else ""
         if cluster_id and self.connection.host_names(cluster_id):
             return self.connection.console.shared(cluster_id)
         return nullcontext()
 
     def search(self, replicas: Sequence[Replica], work: Callable[[Replica, KeySearch], T], *, seconds: float) -> T:
-        """Run searches on the first replica that answers; without a PKCS#11 library, with cloudhsm-cli."""
+        """Call `work` with a key search on the first replica that answers, and return its result.
+
+        Without a PKCS#11 library, the search uses cloudhsm-cli.
+        """
         if not replicas[0].is_cli_only:
             with suppress(NoLibrary):
                 opener = self.connection.token_opener
@@ -159,24 +171,24 @@ class Keys(Service):
         break_glass = self.connection.check_may_write()
         if not replicas:
             raise no_hsm_error()
-        first = replicas[0]
-        login = self.connection.login(first)
+        first_replica = replicas[0]
+        login = self.connection.login(first_replica)
         deadline = self.clock.monotonic() + seconds
-        where = {"on": first.name, "cluster_id": first.cluster_id or None}
-        with closing(self.use(KeyCoverage).watch(replicas)) as watch, ExitStack() as conversation:
-            token = conversation.enter_context(self._open_token(first, login, deadline))
+        journal_fields = {"on": first_replica.name, "cluster_id": first_replica.cluster_id or None}
+        with closing(self.use(KeyCoverage).watch(replicas)) as watch, ExitStack() as open_token:
+            token = open_token.enter_context(self._open_token(first_replica, login, deadline))
             if watch.session:
                 watch.session.log_in()
             if not allow_duplicate:
                 self._check_name(spec, token, replicas, watch, deadline - self.clock.monotonic())
-            self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
-            keys = self._make(first, token, spec, access)
-            seen_on: tuple[str, ...] = (first.name,)
+            self.journal.append("key-generate", {"spec": spec, **journal_fields, "break_glass": break_glass})
+            keys = self._make(first_replica, token, spec, access)
+            seen_on: tuple[str, ...] = (first_replica.name,)
             try:
-                copied_by = self._end_of_copying(deadline)
+                copied_by = self._replication_deadline(deadline)
                 coverage = watch.ask([key.identity for key in keys], copied_by)
-                listed = _try_finding(first, token, keys)
-                conversation.close()  # another token may wait for its SoftHSM folder
+                listed = _try_finding(first_replica, token, keys)
+                open_token.close()  # another token may wait for its SoftHSM folder
                 created = self._wait_until_listed(keys, replicas, listed, coverage, copied_by, deadline)
                 seen_on = created.seen_on
             finally:
@@ -191,9 +203,9 @@ class Keys(Service):
     def _check_name(
         self, spec: KeySpec, token: Token, replicas: Sequence[Replica], watch: CoverageWatch, seconds: float
     ) -> None:
-        """Refuse a label or id that is in use, or that could not be looked for; `token` is the first replica.
+        """Refuse a label or id that is in use, or that could not be checked; `token` is the first replica.
 
-        Each ACTIVE HSM may have the label. Where they are not read singly, cloudhsm-cli asks them.
+        Any ACTIVE HSM may have the label. If the HSMs cannot be read one by one, cloudhsm-cli asks them all.
         """
         first, *others = replicas
         _check_name_is_free(spec, _find_namesakes(spec, KeySearch.on(token)), first)
@@ -222,7 +234,7 @@ class Keys(Service):
         return self.use(ReplicaChecks).search(replicas, find, seconds=seconds)
 
     def _make(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
-        """Create the objects, and record in the journal whether they exist or whether that is unknown."""
+        """Generate the objects. After a failure, record in the journal whether they may exist nevertheless."""
         try:
             with creating(spec.label):
                 if access.has_quorum:
@@ -242,12 +254,12 @@ class Keys(Service):
         """
         with closing(self.use(KeyCoverage).watch(replicas)) as watch:
             deadline = self.clock.monotonic() + seconds
-            copied_by = self._end_of_copying(deadline)
+            copied_by = self._replication_deadline(deadline)
             coverage = watch.ask([key.identity for key in keys], copied_by)
             return self._wait_until_listed(keys, replicas, {}, coverage, copied_by, deadline)
 
-    def _end_of_copying(self, deadline: float) -> float:
-        """Return until when a replica that lacks a new key is asked again."""
+    def _replication_deadline(self, deadline: float) -> float:
+        """Return the time until which a replica that lacks a new key is asked again."""
         return min(deadline, self.clock.monotonic() + patience())
 
     def _wait_until_listed(
@@ -259,9 +271,13 @@ class Keys(Service):
         copied_by: float,
         deadline: float,
     ) -> CreatedKeys:
-        """Wait until the replicas list new objects; `listed` has, by name, what some have listed since then.
+        """Search the replicas repeatedly until all of them list the new objects.
 
-        No search begins after `copied_by`, and none is waited for after the `deadline`.
+        Args:
+            listed: The objects that some replicas have already listed since the creation, by replica name.
+            coverage: Waits for the cluster's coverage and returns it.
+            copied_by: The time after which no further search starts.
+            deadline: The time after which no running search is waited for.
         """
         wanted = {(key.identity, key.material) for key in keys}
         keys_by_replica = dict(listed)
@@ -301,7 +317,10 @@ def _find_namesakes(spec: KeySpec, search: KeySearch) -> Sequence[Key]:
 
 
 def _try_finding(replica: Replica, token: Token, keys: Sequence[Key]) -> dict[str, Sequence[Key]]:
-    """Return what an open token has of new keys, by its name; nothing if that fails, so that it is opened again."""
+    """Search the open token for the new keys, and return them under the replica's name.
+
+    The result is empty if the search fails; the caller then opens the token again.
+    """
     try:
         return {replica.name: _find_again(keys, KeySearch.on(token))}
     except (DeviceError, Unreachable):

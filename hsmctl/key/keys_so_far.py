@@ -1,4 +1,8 @@
-"""The keys that a listing has read before its end: for a screen that fills, and for a list that timed out."""
+"""Returns the keys that an unfinished listing has already read.
+
+A listing reports each batch of keys to the `Activity`, the progress record of the running command. The terminal UI uses
+this to fill its table early, and `key list` to show a partial list after a timeout.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,7 @@ from hsmctl.token.rules.key import Key
 
 
 def keys_so_far(activity: Activity) -> list[Key]:
-    """Return what the unfinished listing of the library has read, or else that of cloudhsm-cli."""
+    """Return the keys that PKCS#11 has listed so far, or if there are none those that cloudhsm-cli has."""
     if keys := activity.read_so_far(Key):
         return keys
     return [as_key(report) for report in activity.read_so_far(ReportedKey) if report.token]

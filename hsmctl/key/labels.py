@@ -1,7 +1,8 @@
-"""Whether a cluster has a key with a label that its token does not show.
+"""Checks that the label for a new or renamed key is not held by a key that exists on only some HSMs.
 
-A library lists the keys of the HSM that answers. cloudhsm-cli asks all HSMs, and earlier sync checks know the keys that
-have vanished since.
+The PKCS#11 library lists only the keys of the HSM that answers, so such a label can look free. cloudhsm-cli asks all
+HSMs, and the stored sync checks also know keys that have vanished since. Plans include the result of `preconditions`;
+commands without a plan call `check`.
 """
 
 from __future__ import annotations
@@ -33,14 +34,15 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 _logger = logging.getLogger(__name__)
-_MOST_ASKED_SINGLY = 25
+_MAX_LABEL_SEARCHES = 25
+"""With more labels than this, all keys are listed once instead of searching for each label."""
 
 
 class KeyLabels(Service):
-    """Checks the labels that objects are to get, after the token has accepted the password. No key is used."""
+    """Checks new labels on every HSM. Call it after the token has accepted the password. No key is used."""
 
     def check(self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None) -> None:
-        """Raise Conflict if a missing key has one of the labels, and the errors of `preconditions`."""
+        """Raise the first failure of `preconditions`, and log a warning if not every HSM could be asked."""
         checks = self.preconditions(replica, new, session)
         for check in checks:
             check.check()
@@ -49,60 +51,65 @@ class KeyLabels(Service):
     def preconditions(
         self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None
     ) -> tuple[Precondition, ...]:
-        """Return a failed check for each label that a missing key has, or an unknown one if not every HSM was asked.
+        """Return a failed precondition for each label in `new` that a key on only some HSMs has.
 
-        A `session` that has started saves time.
+        If not every HSM could be asked, the result is one precondition that is marked unknown.
 
-        Raises:
-            HsmctlError: The host has cloudhsm-cli and it gave no answer, or earlier checks cannot be read.
+        Raises HsmctlError if the host has cloudhsm-cli and it gave no answer, or earlier checks cannot be read.
+
+        Args:
+            session: A cloudhsm-cli session that has already been started, which saves time.
         """
         cluster_id = replica.known_cluster_id
-        if kept := self.use(KeyProblems).kept_labels(cluster_id, new):
-            return kept
+        if conflicts := self.use(KeyProblems).kept_labels(cluster_id, new):
+            return conflicts
         keys = [identity for identity in new if identity.label and identity.object_class in HALVES]
         if not (keys and replica.cluster_id and self.connection.host_names(cluster_id)):
             return ()
         with ExitStack() as stack:
             session = session or stack.enter_context(closing(BackgroundSession(self.connection, replica)))
-            return self._ask(replica, session, keys)
+            return self._check_with_cli(replica, session, keys)
 
-    def _ask(self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity]) -> tuple[Precondition, ...]:
+    def _check_with_cli(
+        self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity]
+    ) -> tuple[Precondition, ...]:
         labels = {key.label for key in keys}
-        is_free = f"label {some(sorted(map(text, labels)))} is free on every HSM"
+        statement = f"label {some(sorted(map(text, labels)))} is free on every HSM"
         deadline = self.clock.monotonic() + seconds_left()
         reports: Sequence[ReportedKey] = ()
         try:
             reports = session.ask(partial(keys_with_labels, labels=labels), deadline)()
         except HsmctlError as error:
-            if session.connected_hsms is None and self._works_without_cli(replica, error):
-                return (Precondition(what=is_free, holds=True, unknown=True, why=str(error)),)
+            if session.connected_hsms is None and self._may_skip_cli(replica, error):
+                return (Precondition(what=statement, holds=True, unknown=True, why=str(error)),)
             if isinstance(error, Denied):
                 raise
             if not isinstance(error, Conflict):
-                raise Unreachable(f"cannot check that {is_free}", str(error), error.hint) from error
+                raise Unreachable(f"cannot check that {statement}", str(error), error.hint) from error
             if (session.connected_hsms or 0) >= NEEDED_HSMS:  # with fewer, the availability check refuses every listing
                 check = Command("sync check", cluster=replica.cluster_id)
-                raise Conflict(f"cannot check that {is_free}", str(error), check) from error
+                raise Conflict(f"cannot check that {statement}", str(error), check) from error
         if failures := labels_of_uneven_keys(replica.cluster_id, keys, reports):
             return failures
         connected = session.connected_hsms or 0
         members = self.account.anywhere(replica.cluster_id).member_count
         if connected < members:
             why = f"{session.host} is connected to {connected} of {members} HSMs"
-            return (Precondition(what=is_free, holds=True, unknown=True, why=why),)
+            return (Precondition(what=statement, holds=True, unknown=True, why=why),)
         return ()
 
-    def _works_without_cli(self, replica: Replica, error: HsmctlError) -> bool:
-        """Return whether cloudhsm-cli did not start because it is not set up, rather than for lack of an answer.
+    def _may_skip_cli(self, replica: Replica, error: HsmctlError) -> bool:
+        """Return whether to go on without cloudhsm-cli, because it is not set up rather than unreachable.
 
-        The HSMs of a lab need no client host, and an entry needs no access to AWS, without which no host is chosen.
+        A lab's HSMs need no client host. A configured token needs no AWS access, but without that no host can be
+        chosen.
         """
         lacks_aws = not (replica.is_implied or names_aws(self.context))
         return not isinstance(error, Unreachable) or replica.is_single_hsm or lacks_aws
 
 
 def warn_of_unchecked(checks: Sequence[Precondition]) -> None:
-    """Name the checks that could not be made, where no plan shows them."""
+    """Log a warning for each precondition whose result is unknown; for callers that show no plan."""
     for check in checks:
         if check.unknown:
             _logger.warning("not checked that %s: %s", check.what, check.why)
@@ -111,7 +118,7 @@ def warn_of_unchecked(checks: Sequence[Precondition]) -> None:
 def keys_with_labels(session: CliSession, labels: Collection[bytes]) -> Sequence[ReportedKey]:
     """List the keys with these labels, or all keys if the labels are many or one does not fit in a filter."""
     filters = None
-    if len(labels) <= _MOST_ASKED_SINGLY:
+    if len(labels) <= _MAX_LABEL_SEARCHES:
         with suppress(UsageError):
             filters = [{"label": cli_label(label)} for label in labels]
     if filters is None:

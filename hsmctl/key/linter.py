@@ -1,6 +1,8 @@
-"""Checks keys against the rules, with cloudhsm-cli's reports and this machine's records in addition to the listing.
+"""Gathers the data for `key lint`, runs the rules in `rules/lint.py`, and applies the waivers.
 
-A source that cannot be read makes a rule unjudged, never kept.
+Besides the key listing, the rules need cloudhsm-cli's reports and each key's *origin*: what this machine's journal and
+earlier sync checks say about when it was created. A source that cannot be read is passed as a `Doubt`, which leaves a
+rule unjudged and never lets it pass. A *waiver* is a setting that accepts a known violation.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.lint_waivers import apply_waivers, key_name
 from hsmctl.token.rules.replica import Replica
 
-_NO_CLUSTER = {"KY-09": "keys on a token have a single user, and PKCS#11 has no approvals"}
+_RULES_ONLY_FOR_CLUSTERS = {"KY-09": "keys on a token have a single user, and PKCS#11 has no approvals"}
+"""Why a rule does not apply to a token that is no cluster, by rule id."""
 
 
 class KeyLinter(Service):
@@ -37,7 +40,7 @@ class KeyLinter(Service):
             scope=all_keys.scope,
         )
         if all_keys.reports is None:
-            records = replace(records, beyond=_NO_CLUSTER)
+            records = replace(records, beyond=_RULES_ONLY_FOR_CLUSTERS)
         else:
             records = replace(records, reports=all_keys.reports)
         cluster = self._cluster(all_keys.replica)
@@ -46,15 +49,17 @@ class KeyLinter(Service):
         return self.waive(judge(all_keys.inventory.keys, wanted, records), all_keys, cluster)
 
     def waive(self, result: LintResult, all_keys: AllKeys, cluster: Cluster | None) -> LintResult:
-        """Return the result without what the context's waivers accept for this cluster or token."""
-        place = all_keys.replica.cluster_id or all_keys.replica.name
+        """Return the result with the context's waivers for this cluster or token applied."""
+        cluster_or_token = all_keys.replica.cluster_id or all_keys.replica.name
         waivers = self.context.waivers
         if cluster and waivers:
-            subjects = [key_name(key) for key in all_keys.inventory.keys]
+            key_and_user_names = [key_name(key) for key in all_keys.inventory.keys]
             if all_keys.scope:
-                subjects += all_keys.scope.unlisted_users
-            waivers = tuple(waiver.for_cluster(place, cluster.name, subjects) for waiver in waivers)
-        return apply_waivers(result, waivers, [place], self.clock.now().date())
+                key_and_user_names += all_keys.scope.unlisted_users
+            waivers = tuple(
+                waiver.for_cluster(cluster_or_token, cluster.name, key_and_user_names) for waiver in waivers
+            )
+        return apply_waivers(result, waivers, [cluster_or_token], self.clock.now().date())
 
     def _cluster(self, replica: Replica) -> Cluster | None:
         """Return the cluster behind a token, if the context reaches AWS."""
@@ -64,10 +69,13 @@ class KeyLinter(Service):
         return None
 
     def origins(self, replica: Replica, replica_names: Sequence[str]) -> KeyOrigins | Doubt:
-        """Return the keys' ages from this machine's records; the journal's are more precise than those of checks."""
+        """Return when the keys were created or first seen, according to this machine's records.
+
+        The journal's records are more precise than those of sync checks, and replace them.
+        """
         try:
-            first_sightings = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
+            first_seen = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
             records = self.journal.summary().records_of(*ORIGIN_RECORDS)
-            return {**first_sightings, **journal_origins(records, replica.cluster_id, replica_names)}
+            return {**first_seen, **journal_origins(records, replica.cluster_id, replica_names)}
         except HsmctlError as error:
             return Doubt(f"cannot read this machine's records: {error}", error.hint)

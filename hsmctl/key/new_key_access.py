@@ -1,4 +1,9 @@
-"""Gives a new key of a cluster its users and its quorum, with cloudhsm-cli: PKCS#11 can set neither."""
+"""Shares a new key of a cluster and gives it a quorum, with cloudhsm-cli; PKCS#11 can do neither.
+
+`KeyAccess` holds the values of --share-with, --use-quorum and --manage-quorum. A command calls `check` first. A quorum
+can be set only at creation, so such a key is created by `generate` or `unwrap` here. `share` runs last and confirms the
+result.
+"""
 
 from __future__ import annotations
 
@@ -34,11 +39,12 @@ class NewKeyAccess(Service):
     """Creates keys that have a quorum, and shares new keys."""
 
     def check(self, replica: Replica, access: KeyAccess, label: bytes, *, allow_duplicate: bool) -> tuple[str, ...]:
-        """Refuse before the key is created what would fail afterwards; returns warnings.
+        """Check before the key is created that it can be shared as requested, and return warnings.
 
-        Raises:
-            UsageError: The token is not a cluster, or the key's name may be in use.
-            Conflict: A user cannot get the key or has one with its label, or the client host does not reach every HSM.
+        Raises UsageError if the token is not a cluster, or --allow-duplicate was given.
+
+        Raises Conflict if a user cannot get the key or has one with its label, or the client host does not reach every
+        HSM.
         """
         if not replica.cluster_id:
             why = f"only CloudHSM shares keys between users, and {replica.name} names no cluster"
@@ -68,10 +74,10 @@ class NewKeyAccess(Service):
 
     def generate(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
         """Generate a key with a quorum, and return its objects as the token lists them."""
-        words = generate_words(spec, access)
+        cli_arguments = generate_words(spec, access)
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
-            session.generate_key(words)
-        return tuple(self._listed(token, identity) for identity in new_identities(spec))
+            session.generate_key(cli_arguments)
+        return tuple(self._wait_until_listed(token, identity) for identity in new_identities(spec))
 
     def unwrap(
         self,
@@ -84,21 +90,20 @@ class NewKeyAccess(Service):
         access: KeyAccess,
     ) -> Key:
         """Unwrap a key with a quorum, and return it as the token lists it."""
-        words = unwrap_words(mechanism, template, access)
+        cli_arguments = unwrap_words(mechanism, template, access)
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
-            session.unwrap_key(words, only_report(session, unwrapping).reference, wrapped)
+            session.unwrap_key(cli_arguments, only_report(session, unwrapping).reference, wrapped)
         identity = Identity(CLASSES[int(template["class"])], bytes(template["id"]), bytes(template["label"]))
-        return self._listed(token, identity)
+        return self._wait_until_listed(token, identity)
 
     def share(self, replica: Replica, key: Key, access: KeyAccess) -> ReportedKey:
-        """Share a new key where it is not yet, and return its checked report.
+        """Share a new key with the users who lack it, confirm its quorum, and return cloudhsm-cli's report.
 
-        Raises:
-            Partial: The key exists, but not with these users or this quorum.
+        Raises Partial if the key exists, but not with these users or this quorum.
         """
         try:
             with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
-                report = _shared(session, only_report(session, key), access.users)
+                report = _share_with_users(session, only_report(session, key), access.users)
         except HsmctlError as error:
             fix: str = Command(
                 "key share", uri_of(key.identity), cluster=SAME_CLUSTER, options={"--with": tuple(access.users)}
@@ -110,8 +115,11 @@ class NewKeyAccess(Service):
             raise Partial(f"{key.identity} was created, but its quorum is not confirmed", why, fix)
         return report
 
-    def _listed(self, token: Token, identity: Identity) -> Key:
-        """The object that cloudhsm-cli has created; the library may ask an HSM that gets it a moment later."""
+    def _wait_until_listed(self, token: Token, identity: Identity) -> Key:
+        """Wait until PKCS#11 lists an object that cloudhsm-cli has created, and return it.
+
+        The library may ask an HSM that receives the object a moment later.
+        """
         deadline = self.clock.monotonic() + patience()
         while self.clock.monotonic() < deadline:
             for key in token.objects.find({"label": identity.label, "id": identity.key_id}):
@@ -123,8 +131,8 @@ class NewKeyAccess(Service):
         )
 
 
-def _shared(session: CliSession, key: ReportedKey, users: Sequence[str]) -> ReportedKey:
-    """Share a key with those who lack it, and return its new report."""
+def _share_with_users(session: CliSession, key: ReportedKey, users: Sequence[str]) -> ReportedKey:
+    """Share a key with those of `users` who lack it, and return its new report."""
     for user in users:
         if not is_as_wanted(key, user, shared=True):
             session.share_key(key.reference, user)

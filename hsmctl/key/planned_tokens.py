@@ -1,4 +1,9 @@
-"""Ties the steps of a plan to their tokens: in another configuration, the same name can mean another token or user."""
+"""Makes sure that the steps of a plan run on the same token, as the same user, for which they were planned.
+
+A plan can be resumed later with another configuration, where the same name means another token or user. When a key
+service makes a plan, it therefore stores the token's identity in each step's inputs. When the step runs, it opens the
+token through this file, which compares that identity first.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +21,14 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.replica import CLI_ADDRESS, Replica
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
-_FIX = "resume it with the context and configuration with which it was started, or abandon it"
+_RESUME_HINT = "resume it with the context and configuration with which it was started, or abandon it"
 
 
 def token_uses(step: Step, _: StepResults) -> Uses:
-    """Return a step's tokens, whose entries in the context must not change: clones have the same serial number."""
+    """Return the tokens and client host of a step, whose settings must not change before it is resumed.
+
+    The token's identity alone is not enough, because cloned clusters have the same serial number.
+    """
     return Uses(tokens=tuple(step.inputs.get(end, "") for end in ("on", "from", "to")), clients=(_named_host(step),))
 
 
@@ -29,7 +37,7 @@ def _named_host(step: Step) -> str:
 
 
 class PlannedTokens(Service):
-    """Finds the tokens of steps again. `end` is the input that has the token's name: `on`, `from` or `to`."""
+    """Records and reopens the tokens of steps. `end` says which token of a step: `on`, `from` or `to`."""
 
     def inputs(self, replica: Replica, token: Token, end: str = "on") -> dict[str, str]:
         """Return the inputs by which a step recognizes this token and its user."""
@@ -42,7 +50,7 @@ class PlannedTokens(Service):
         return inputs.stored_as(end)
 
     def cli_inputs(self, replica: Replica) -> dict[str, str]:
-        """Return the inputs by which a step recognizes a cluster that has no token."""
+        """Return the step inputs that identify a cluster that is reached only through cloudhsm-cli."""
         client = self.connection.named_hosts.get(replica.cluster_id)
         return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.user, client=client).stored_as("on")
 
@@ -53,7 +61,7 @@ class PlannedTokens(Service):
                 self.connection.use_host(plan.cluster_id, client)
 
     def title(self, text: str, replica: Replica) -> str:
-        """Return the title of a plan, which names a crypto user that was chosen instead of the cluster's own."""
+        """Return `text` as a plan's title, with "as USER" added if another than the configured user logs in."""
         if replica.user and replica.user != self.connection.context_of(replica.cluster_id).user.lower():
             return f"{text} as {replica.user}"
         return text
@@ -71,17 +79,16 @@ class PlannedTokens(Service):
         user = self.connection.login(replica).user
         if planned.user not in (None, user):
             why = f"the plan was made as user {planned.user or 'no user'}, but the context now uses {user or 'no user'}"
-            raise Conflict(f"the user of {replica.name} has changed", why, _FIX)
+            raise Conflict(f"the user of {replica.name} has changed", why, _RESUME_HINT)
         return replica
 
     @contextmanager
     def opened(
         self, inputs: Mapping[str, str], cluster_id: str | None, seconds: float, end: str = "on"
     ) -> Iterator[tuple[Replica, Token]]:
-        """Open the token of a step.
+        """Open the token that the inputs of a step name, and check that it is still the planned one.
 
-        Raises:
-            Conflict: As in `replica`, or the name means another token.
+        Raises Conflict if the context has no such token, logs in as another user, or the name now means another token.
         """
         with self.connection.token_opener.opened([self.replica(inputs, cluster_id, end)], seconds) as (replica, token):
             # Plans of earlier versions have the permanent identity, or only the name.
@@ -93,7 +100,7 @@ class PlannedTokens(Service):
                 current = identity(replica, token)
                 if current != planned:
                     why = f"the plan was made for {planned}, but it is now {current}"
-                    raise Conflict(f"{replica.name} now refers to a different cluster or token", why, _FIX)
+                    raise Conflict(f"{replica.name} now refers to a different cluster or token", why, _RESUME_HINT)
             yield replica, token
 
     def opened_for(self, step: Step, results: StepResults) -> AbstractContextManager[tuple[Replica, Token]]:

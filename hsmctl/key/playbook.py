@@ -1,4 +1,8 @@
-"""How to run the plans for keys."""
+"""Collects the functions that run the steps of all key plans.
+
+A plan is only data, so the code that runs or resumes it looks up each step's action in a `Playbook`. That has a
+*runner* for each action, and a *reader* for each precondition that is checked again before a step.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +18,12 @@ from hsmctl.key.trust import KeyTrust
 
 
 class KeyPlaybook(Service):
-    """The steps of this area."""
+    """Provides the playbook for the `key` commands."""
 
     def playbook(self) -> Playbook:
-        """The steps of all plans for keys."""
+        """Return the runners and readers of all services that make key plans."""
         use = self.use
-        parts = (
+        services = (
             use(KeyChange),
             use(KeyCopy),
             use(ReplicationCheck),
@@ -29,6 +33,6 @@ class KeyPlaybook(Service):
             use(KeyTrust),
         )
         return Playbook(
-            {action: runner for part in parts for action, runner in part.runners.items()},
+            {action: runner for service in services for action, runner in service.runners.items()},
             {**use(KeyChange).readers, **use(KeyRotation).readers},
         )

@@ -1,4 +1,10 @@
-"""Explains why a token refused to use, import or generate a key, in the terms of the command and its library."""
+"""Turns a token's PKCS#11 errors into messages that name the likely cause and the next step.
+
+A return value such as CKR_FUNCTION_FAILED says little, and CloudHSM, SoftHSM and NSS use the values differently. The
+key services wrap their calls to a token in the context managers here. These raise a clearer `DeviceError` if they
+recognize the case, and otherwise let the original error through. `ckr` is the name of the return value, and a *use* is
+an operation such as sign or unwrap.
+"""
 
 from __future__ import annotations
 
@@ -17,24 +23,24 @@ from hsmctl.token.rules.pkcs11_uri import uri_to_type
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import explain_unsupported
 
-_PARAMETERS = frozenset({"CKR_ARGUMENTS_BAD", "CKR_MECHANISM_PARAM_INVALID", "CKR_MECHANISM_INVALID"})
+_PARAMETER_ERRORS = frozenset({"CKR_ARGUMENTS_BAD", "CKR_MECHANISM_PARAM_INVALID", "CKR_MECHANISM_INVALID"})
 _WRONG_DATA = ("CKR_ENCRYPTED_DATA_", "CKR_AEAD_DECRYPT_FAILED", "CKR_WRAPPED_KEY_", "CKR_DATA_", "CKR_GENERAL_ERROR")
 """Beginnings of the return values for data that does not decrypt; SoftHSM has only the last."""
 _OAEP = ("RSA_PKCS_OAEP", "RSA_AES_KEY_WRAP")
 _RARE_WRAPS = ("AES_GCM", "RSA_AES_KEY_WRAP")
-_ON_CLOUDHSM = {
+_CLOUDHSM_TYPE_HINTS = {
     KeyKind.ED25519: "Ed25519 needs SDK 5.18 and a cluster of hsm2m.medium in NON_FIPS mode: "
     + Command("cluster show", cluster=SAME_CLUSTER),
     KeyKind.ML_DSA: "ML-DSA needs SDK 5.18 and hsm2m.medium; try: cloudhsm-cli key generate-asymmetric-pair ml-dsa",
 }
-_NO_CURVE = ("CKR_CURVE_NOT_SUPPORTED", "CKR_DOMAIN_PARAMS_INVALID")
-_CURVES = Command("token doctor", cluster=SAME_CLUSTER) + " tests each curve"
+_UNSUPPORTED_CURVE_ERRORS = ("CKR_CURVE_NOT_SUPPORTED", "CKR_DOMAIN_PARAMS_INVALID")
+_CURVES_HINT = Command("token doctor", cluster=SAME_CLUSTER) + " tests each curve"
 SAME_MASK_HINT = (
     "a key that was wrapped with two hashes, as Java does by default, must be wrapped again with one: in Java, pass an "
     "OAEPParameterSpec with MGF1ParameterSpec.SHA256"
 )
 _Cause = tuple[str, str]
-"""Why, and the next step."""
+"""The reason for a refusal, and the operator's next step."""
 
 
 class WeakHash(DeviceError):
@@ -43,7 +49,10 @@ class WeakHash(DeviceError):
 
 @contextmanager
 def weak_hash_named(key: Key, digest: str) -> Iterator[None]:
-    """Name the hash that fits the key if a signature with a weaker one fails; errors of cloudhsm-cli have no `ckr`."""
+    """If a signature in the block fails and `digest` is weaker than the key, raise `WeakHash` with the fix.
+
+    Errors of cloudhsm-cli, which have no `ckr`, are handled too.
+    """
     try:
         yield
     except DeviceError as error:
@@ -56,16 +65,15 @@ def weak_hash_named(key: Key, digest: str) -> Iterator[None]:
 
 @contextmanager
 def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Iterator[None]:
-    """Name the cause if the token refuses this use, such as sign or unwrap.
+    """Add the cause to the error if the token refuses the block's `use` of a key, such as sign or unwrap.
 
-    Raises:
-        DeviceError: The token refused.
+    Raises DeviceError if the token refused.
     """
     try:
         _check_label(token, mechanism)
         yield
     except DeviceError as error:
-        cause = _cause(token, use, key, mechanism, error.ckr)
+        cause = _likely_cause(token, use, key, mechanism, error.ckr)
         if cause is None:
             raise
         why, fix = cause
@@ -74,7 +82,7 @@ def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Ite
 
 @contextmanager
 def missing_trust_named(wrapping_key: Key, key: Key) -> Iterator[None]:
-    """Name the command that helps if a key is refused because only a trusted key may wrap it."""
+    """Add the fix to the error if `key` cannot be wrapped because the wrapping key is not trusted."""
     try:
         yield
     except DeviceError as error:
@@ -87,7 +95,10 @@ def missing_trust_named(wrapping_key: Key, key: Key) -> Iterator[None]:
 
 
 def wrong_input(use: str, mechanism: Mechanism) -> _Cause:
-    """Return what can be wrong if data does not decrypt or unwrap; the result does not show which."""
+    """Return the possible causes, and the fix, for data that does not decrypt or unwrap.
+
+    The token's error does not show which of the causes applies.
+    """
     inputs = "key or algorithm"
     fix = "use the same key and options that produced the file"
     if mechanism.name.endswith("GCM"):
@@ -104,14 +115,15 @@ def wrong_input(use: str, mechanism: Mechanism) -> _Cause:
 
 
 def _check_label(token: Token, mechanism: Mechanism) -> None:
-    """Refuse an OAEP label in place of SoftHSM, which would decrypt as if there were none."""
+    """Refuse an OAEP label on SoftHSM, which would ignore it silently."""
     if mechanism.label and token.objects.describe().is_softhsm:
         raise DeviceError(
             "--oaep-label", "SoftHSM does not support OAEP labels", "omit it", ckr="CKR_MECHANISM_PARAM_INVALID"
         )
 
 
-def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:
+def _likely_cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:
+    """Return the likely reason for the return value `ckr`, and the fix; None if none is known."""
     if ckr == "CKR_KEY_FUNCTION_NOT_PERMITTED" and use not in key.attributes:
         uses = ", ".join(name for name in USES if name in key.attributes)
         if not uses and use == "verify" and key.identity.object_class is ObjectClass.PUBLIC:
@@ -124,14 +136,14 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
             )
         return (
             f"the key has no permission to {use}, only to {uses}",
-            _other_key(key, use),
+            _suitable_key_hint(key, use),
         )
     if ckr == "CKR_KEY_TYPE_INCONSISTENT" and not token.objects.describe().offers(mechanism.name):
         ckr = "CKR_MECHANISM_INVALID"  # NSS's return value for wrapping with a mechanism that it does not have
     if ckr == "CKR_MECHANISM_INVALID" and use.endswith("wrap") and mechanism.name.endswith(_RARE_WRAPS):
         return f"{mechanism.name} cannot {use} keys here", "--algorithm aes-kwp, with an AES key"
-    if ckr in _PARAMETERS:
-        return _refused_parameters(token.objects.describe(), use, mechanism)
+    if ckr in _PARAMETER_ERRORS:
+        return _parameter_cause(token.objects.describe(), use, mechanism)
     if (mechanism.name, ckr) == ("RSA_PKCS", "CKR_ENCRYPTED_DATA_INVALID") and token.objects.describe().is_cloudhsm:
         why = f"{PKCS1_IN_FIPS.why}; in NON_FIPS mode this means a wrong key or modified data"
         return why, "have the data encrypted with --algorithm rsa-oaep"
@@ -145,7 +157,7 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
     return None
 
 
-def _other_key(key: Key, use: str) -> str:
+def _suitable_key_hint(key: Key, use: str) -> str:
     """Return how to get a key of this type that has the use."""
     for kind in KeyKind:
         if kind.upper() != key.key_type:
@@ -161,7 +173,7 @@ def _other_key(key: Key, use: str) -> str:
     return "use a key for this purpose: " + Command("key list", cluster=SAME_CLUSTER)
 
 
-def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
+def _parameter_cause(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
     name = mechanism.name
     other_mask = mechanism.mgf not in ("", mechanism.hash)
     local_padding = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
@@ -188,11 +200,11 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
         parameters = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
         return f"{parameters} is not supported", "the usual lengths are 12 bytes and 128 bits"
     if facts.is_cloudhsm and use != "sign":
-        return _cloudhsm_setting(name)
+        return _cloudhsm_setting_cause(name)
     return None
 
 
-def _cloudhsm_setting(mechanism: str) -> _Cause | None:
+def _cloudhsm_setting_cause(mechanism: str) -> _Cause | None:
     if mechanism == "ECDH1_DERIVE":
         why = "CloudHSM's library derives the plain ECDH secret only if it is configured to"
         return why, "sudo /opt/cloudhsm/bin/configure-pkcs11 --enable-ecdh-without-kdf"
@@ -220,13 +232,13 @@ def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[
         with explain_unsupported(token, what, MAKES[spec.kind], GENERATES):
             return token.generate(spec)
     except DeviceError as error:
-        if spec.kind is KeyKind.EC and error.ckr in _NO_CURVE:
+        if spec.kind is KeyKind.EC and error.ckr in _UNSUPPORTED_CURVE_ERRORS:
             why = f"it does not support the curve {spec.size} ({error.ckr})"
-            raise DeviceError(what, why, _CURVES, ckr=error.ckr) from error
-        is_about_type = spec.kind in _ON_CLOUDHSM and error.ckr != "CKR_FUNCTION_FAILED"
+            raise DeviceError(what, why, _CURVES_HINT, ckr=error.ckr) from error
+        is_about_type = spec.kind in _CLOUDHSM_TYPE_HINTS and error.ckr != "CKR_FUNCTION_FAILED"
         if not is_about_type or not token.objects.describe().is_cloudhsm:
             raise
-        raise DeviceError(error.what, error.why, _ON_CLOUDHSM[spec.kind], ckr=error.ckr) from error
+        raise DeviceError(error.what, error.why, _CLOUDHSM_TYPE_HINTS[spec.kind], ckr=error.ckr) from error
 
 
 def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | None, error: DeviceError) -> None:
@@ -242,9 +254,9 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
             "key generate", "ED25519", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}
         )
         raise DeviceError(f"{replica.name} does not accept {kind} keys", why, hint, ckr=error.ckr) from error
-    if kind is KeyKind.EC and error.ckr in _NO_CURVE:
+    if kind is KeyKind.EC and error.ckr in _UNSUPPORTED_CURVE_ERRORS:
         why = f"it does not support the key's curve ({error.ckr})"
-        raise DeviceError(f"{replica.name} does not accept the key", why, _CURVES, ckr=error.ckr) from error
+        raise DeviceError(f"{replica.name} does not accept the key", why, _CURVES_HINT, ckr=error.ckr) from error
     if kind is None or any(facts.offers(name) for name in MAKES[kind]):
         return
     why = f"{explain_missing(facts, MAKES[kind], GENERATES)} ({error.ckr})"
@@ -255,10 +267,9 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
 
 @contextmanager
 def explained_storage(replica: Replica, token: Token, object_class: ObjectClass) -> Iterator[None]:
-    """Name the causes if CloudHSM refuses to store a certificate; it has one return value for all.
+    """List the possible causes if CloudHSM refuses to store a certificate; all have the same return value.
 
-    Raises:
-        DeviceError: The token refused.
+    Raises DeviceError if the token refused.
     """
     try:
         yield
@@ -276,7 +287,10 @@ def explained_storage(replica: Replica, token: Token, object_class: ObjectClass)
 
 
 def missing_attributes_error(replica: Replica, kind: KeyKind, error: DeviceError) -> DeviceError:
-    """Explain that a token needs more attributes than class and key type, which PKCS#11 3.1 requires (5.18.4)."""
+    """Return the error for a token that needs more attributes to unwrap a key than the standard requires.
+
+    PKCS#11 3.1 (5.18.4) requires only the class and the key type.
+    """
     why = f"it needs attributes that PKCS#11 does not require, such as CKA_NSS_DB of NSS ({error.ckr})"
     return DeviceError(
         f"{replica.name} cannot unwrap {kind} keys", why, "use key copy or key import instead", ckr=error.ckr

@@ -1,4 +1,9 @@
-"""Lists and resets refused logins."""
+"""Lists and resets the records of refused logins, for `login status` and `login reset`.
+
+hsmctl does not retry a PIN that an HSM has refused, because repeated failures lock the user. The connection's `breaker`
+keeps those records on this machine. A team that shares its state in S3 also keeps them there; `team` is the connection
+to that state.
+"""
 
 from __future__ import annotations
 
@@ -10,10 +15,10 @@ from hsmctl.token.login import RefusedLogin
 
 
 class RefusedLogins(Service):
-    """The refused logins of this machine, and those in the shared state of the connection `team`."""
+    """Reads and clears the refused logins of this machine and of the team."""
 
     def refused(self, team: Connection) -> tuple[RefusedLogin, ...]:
-        """This machine's refused logins, oldest first, then the team's."""
+        """Return this machine's refused logins, oldest first, followed by the team's."""
         refusals = self.connection.breaker.refused()
         if not isinstance(team.state, LocalState):
             with team.state.bucket.optional("the failed logins of the team are unknown, and stay blocked"):

@@ -1,7 +1,10 @@
-"""Replicates keys to a clone of their cluster with cloudhsm-cli, after the users that own or share them.
+"""Plans and runs `key copy --replicate`, which copies keys to a clone of their cluster with cloudhsm-cli.
 
-This also moves keys that are not extractable. One session is logged in to both clusters: as the crypto user for its own
-keys, as an admin for users and for keys of others. Every step skips what the clone already has, so it can be repeated.
+A *clone* is a cluster that was restored from a backup of the source. Replication also moves keys that are not
+extractable. The users that own or share the keys are replicated first, and a last step compares both clusters.
+
+One session is logged in to both clusters: as the crypto user for its own keys, and as an admin for users and for the
+keys of others. Every step skips what the clone already has, so it can be repeated.
 """
 
 from __future__ import annotations
@@ -47,8 +50,8 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
 
-_BATCH = 25
-"""Keys in one step; each step logs in again."""
+_KEYS_PER_STEP = 25
+"""The number of keys in one step; each step logs in again."""
 
 
 class CloneAction(StrEnum):
@@ -68,7 +71,7 @@ class KeyLeftOut(Advice):
 
 @dataclass(frozen=True, kw_only=True)
 class Replication(Inputs):
-    """Two clones, the client host that reaches both, and what one step replicates."""
+    """The inputs of a step, called its route: both cluster ids, the client host, and what to replicate."""
 
     source: str
     clone: str
@@ -93,38 +96,41 @@ class KeyReplication(Service):
     def plan(
         self, route: Replication, choose: Callable[[Sequence[Key]], Sequence[Key]] | None, names: Sequence[KeyName] = ()
     ) -> Plan:
-        """Plan to replicate the chosen keys. Without a choice: all that the clone lacks and that can be replicated.
+        """Plan to replicate keys, and the users that they need.
 
-        With `names`, only these keys and those related to them are read from both clusters.
+        Raises UsageError if source and clone are the same cluster.
 
-        Raises:
-            UsageError: Both clusters are one.
-            Conflict: No key matches, or the client host is not configured for both clusters.
+        Raises Conflict if no key matches, or the client host is not configured for both clusters.
+
+        Args:
+            choose: Selects the keys. With None, all keys that the clone lacks are replicated, and those that cannot be
+                are left out with a warning.
+            names: If given, only these keys and those related to them are read from both clusters.
         """
         if route.source == route.clone:
             raise UsageError(
                 "cannot replicate", f"--from and --to both mean {route.source}", Command("cluster list", cluster=None)
             )
-        source = self._content(route, route.source, partial(_read_named, names))
+        source = self._read_cluster(route, route.source, partial(_read_named, names))
         read_clone: _ReadKeys = _read_all
         if names:
             labels = {key.label.encode(errors="surrogateescape") for key in source.keys.values()}
-            read_clone = partial(_read_some, tuple(source.keys), labels)
-        clone = self._content(route, route.clone, read_clone)
-        user = self._login(route, route.source).user.lower()
+            read_clone = partial(_read_by_reference_or_label, tuple(source.keys), labels)
+        clone = self._read_cluster(route, route.clone, read_clone)
+        user = self._crypto_user_login(route, route.source).user.lower()
         visible = list(source.keys.values())
-        chosen = visible
+        selected = visible
         if choose:
-            chosen = rules.chosen_keys(visible, choose)
-        if choose and not chosen:
+            selected = rules.chosen_keys(visible, choose)
+        if choose and not selected:
             raise Conflict(
                 "no key to copy", f"no key on {route.source} matches", Command("key list", cluster=SAME_CLUSTER)
             )
-        lacking = [key for key in chosen if not rules.is_replicated(key, clone)]
+        lacking = [key for key in selected if not rules.is_replicated(key, clone)]
         blocked = rules.obstacles(lacking, source, clone)
         keys = [key for key in lacking if key.reference not in blocked]
-        needed = sorted({name for key in keys for name in (user, *key.owners, *key.shared)})
-        users = [name for name in needed if name not in clone.users]
+        needed_users = sorted({name for key in keys for name in (user, *key.owners, *key.shared)})
+        missing_users = [name for name in needed_users if name not in clone.users]
         foreign_keys = [key for key in keys if user not in key.owners]
         own_keys = [key for key in keys if user in key.owners]
         preconditions = list(rules.check_clusters(source, clone))
@@ -132,17 +138,17 @@ class KeyReplication(Service):
         if choose:
             preconditions += blocked.values()
         else:
-            warnings = _left_out(blocked, source, user)
+            warnings = _left_out_warnings(blocked, source, user)
         preconditions += self._label_failures(route, keys, source, tuple(clone.keys.values()))
-        preconditions += rules.check_users(needed, source, clone)
-        if users or foreign_keys:
+        preconditions += rules.check_users(needed_users, source, clone)
+        if missing_users or foreign_keys:
             for content in (source, clone):
                 has_key = bool(self._admin_access(route, content.cluster_id).admin_key)
                 preconditions.append(rules.check_admin(route.admin, content, has_key=has_key))
         if lacking:
             title = f"replicate {counted(len(keys), 'key')} to {route.clone}"
         else:
-            title = f"nothing to replicate: {route.clone} already has {counted(len(chosen), 'key')} of {route.source}"
+            title = f"nothing to replicate: {route.clone} already has {counted(len(selected), 'key')} of {route.source}"
         return Plan(
             title=title,
             region=self.account.region,
@@ -150,14 +156,14 @@ class KeyReplication(Service):
             made_at=self.clock.now(),
             cluster_id=route.clone,
             noun="key",
-            steps=tuple(_steps(route, users, own_keys, foreign_keys)),
+            steps=tuple(_replication_steps(route, missing_users, own_keys, foreign_keys)),
             preconditions=tuple(preconditions),
             warnings=tuple(warnings),
         )
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """Return how to run the steps; one that was interrupted is run again."""
+        """The functions that run each kind of step; an interrupted step is simply run again."""
         runs = {
             CloneAction.REPLICATE_USERS: self._replicate_users,
             CloneAction.REPLICATE_KEYS: self._replicate_keys,
@@ -171,24 +177,26 @@ class KeyReplication(Service):
     def _label_failures(
         self, route: Replication, keys: Sequence[ReportedKey], source: ClusterContent, on_clone: Sequence[ReportedKey]
     ) -> tuple[Precondition, ...]:
-        """Return the labels of these keys that other keys keep, which an HSM of the clone lacks."""
-        new = tuple(reports_of(keys))
-        kept = self.use(KeyProblems).kept_labels(route.clone, new, {key.reference for key in keys})
-        return kept or labels_of_uneven_keys(route.clone, new, on_clone, source.keys)
+        """Return failed preconditions for labels of `keys` that other keys on only some HSMs of the clone have."""
+        identities = tuple(reports_of(keys))
+        conflicts = self.use(KeyProblems).kept_labels(route.clone, identities, {key.reference for key in keys})
+        return conflicts or labels_of_uneven_keys(route.clone, identities, on_clone, source.keys)
 
     def _uses(self, step: Step, _: StepResults) -> Uses:
+        """Return the settings that a step depends on, which must not change before it is resumed."""
         route = Replication.of(step.inputs)
         tokens = tuple(entry.name for entry in self.context.tokens if entry.cluster in (route.source, route.clone))
         return Uses(clients=(route.host,), tokens=tokens, settings=("user",))
 
     def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        """Yield the step's password for each cluster, with a login that tests it."""
         route = Replication.of(step.inputs)
         role = Role.ADMIN if route.admin else Role.CRYPTO_USER
-        login_to = self._admin_login if route.admin else self._login
+        login_to = self._admin_login if route.admin else self._crypto_user_login
 
         def log_in(cluster_id: str) -> None:
             with (
-                self._console(route, cluster_id) as console,
+                self._open_console(route, cluster_id) as console,
                 console.login(login_to(route, cluster_id), role, self._mfa_key(route, cluster_id, console)),
             ):
                 pass
@@ -198,10 +206,10 @@ class KeyReplication(Service):
 
     def _replicate_users(self, step: Step, _: StepResults) -> Wait[StepResults]:
         route = Replication.of(step.inputs)
-        with self._console(route, route.clone) as console:
+        with self._open_console(route, route.clone) as console:
             on_clone = {user.name for user in console.users() if user.coverage == FULL}
         if missing := [name for name in route.items if name not in on_clone]:
-            with self._both(route) as session:
+            with self._log_in_to_both(route) as session:
                 for name in missing:
                     yield f"replicating {name}"
                     session.replicate_user(name, route.source, route.clone)
@@ -210,19 +218,19 @@ class KeyReplication(Service):
     def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
         route = Replication.of(step.inputs)
         with (
-            self._console(route, route.clone) as console,
-            console.login(self._login(route, route.clone), Role.CRYPTO_USER) as session,
+            self._open_console(route, route.clone) as console,
+            console.login(self._crypto_user_login(route, route.clone), Role.CRYPTO_USER) as session,
         ):
             on_clone = {key.reference: key for name in route.items for key in session.keys({"key-reference": name})[0]}
             namesakes = keys_with_labels(session, {*map(bytes.fromhex, route.labels or ())})
         if any(key.coverage != FULL and key.reference not in route.items for key in namesakes):
             references = (*route.items, *(key.reference for key in namesakes))
-            source = self._content(route, route.source, partial(_read_some, references, ()))
+            source = self._read_cluster(route, route.source, partial(_read_by_reference_or_label, references, ()))
             keys = [source.keys[name] for name in route.items if name in source.keys]
             for failure in self._label_failures(route, keys, source, namesakes):
                 failure.check()
         if missing := [name for name in route.items if name not in on_clone or on_clone[name].coverage != FULL]:
-            with self._both(route) as session:
+            with self._log_in_to_both(route) as session:
                 for reference in missing:
                     yield f"replicating {reference}"
                     session.replicate_key(reference, route.source, route.clone)
@@ -236,19 +244,19 @@ class KeyReplication(Service):
         """
         route = Replication.of(step.inputs)
         yield "listing the keys of both clusters"
-        read_items = partial(_read_some, route.items, ())
-        source = self._content(route, route.source, read_items)
-        clone = self._content(route, route.clone, read_items)
+        read_items = partial(_read_by_reference_or_label, route.items, ())
+        source = self._read_cluster(route, route.source, read_items)
+        clone = self._read_cluster(route, route.clone, read_items)
         rules.check_reached(clone).check()
         keys = [source.keys[name] for name in route.items if name in source.keys]
-        if wrong := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
-            why = f"missing on an HSM or different: {some(wrong)}"
+        if differing := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
+            why = f"missing on an HSM or different: {some(differing)}"
             raise Partial(f"{route.clone} is not in sync", why, "abandon this operation and run key copy again")
-        checked = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
+        with_check_value = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
         hsms = counted(clone.connected, "HSM")
         results = {
             "replicated": f"{counted(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
-            "compared": f"references, attributes and sharing of all keys; check values of {checked:,}",
+            "compared": f"references, attributes and sharing of all keys; check values of {with_check_value:,}",
         }
         readable = self.context.conveniences.hsms_are_tokens or {route.source, route.clone} <= {
             entry.cluster for entry in self.context.tokens
@@ -257,10 +265,11 @@ class KeyReplication(Service):
             results["next"] = Command("sync diff", route.source, route.clone, cluster=None)
         return results
 
-    def _content(self, route: Replication, cluster_id: str, read_keys: _ReadKeys) -> ClusterContent:
+    def _read_cluster(self, route: Replication, cluster_id: str, read_keys: _ReadKeys) -> ClusterContent:
+        """Read a cluster's users, quorum and keys. A clone that lacks the crypto user has no keys to read."""
         cluster = self.account.anywhere(cluster_id)
-        login = self._login(route, cluster_id)
-        with self._console(route, cluster_id) as console:
+        login = self._crypto_user_login(route, cluster_id)
+        with self._open_console(route, cluster_id) as console:
             users = {user.name: user for user in console.users()}
             keys: Sequence[ReportedKey] = ()
             if cluster_id == route.source or login.user.lower() in users:
@@ -275,19 +284,19 @@ class KeyReplication(Service):
                 keys={key.reference: key for key in keys if key.token},
             )
 
-    def _console(self, route: Replication, cluster_id: str) -> AbstractContextManager[CliConsole]:
+    def _open_console(self, route: Replication, cluster_id: str) -> AbstractContextManager[CliConsole]:
         return self.connection.console.open(cluster_id, route.host)
 
     @contextmanager
-    def _both(self, route: Replication) -> Iterator[CliSession]:
+    def _log_in_to_both(self, route: Replication) -> Iterator[CliSession]:
         """Open a session that is logged in to both clusters. The passwords can differ."""
         role = Role.ADMIN if route.admin else Role.CRYPTO_USER
-        login_to = self._admin_login if route.admin else self._login
+        login_to = self._admin_login if route.admin else self._crypto_user_login
         source_login = login_to(route, route.source)
         clone_login = login_to(route, route.clone)
         with (
-            self._console(route, route.source) as source,
-            self._console(route, route.clone) as clone,
+            self._open_console(route, route.source) as source,
+            self._open_console(route, route.clone) as clone,
             source.login(source_login, role, self._mfa_key(route, route.source, source)) as session,
         ):
             clone.join(session, clone_login, role, self._mfa_key(route, route.clone, clone))
@@ -308,28 +317,29 @@ class KeyReplication(Service):
         owner = route.admin if len(sources) > 1 else f"{route.admin} on {cluster_id}"
         return Login(route.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, owner), cluster_id))
 
-    def _login(self, route: Replication, cluster_id: str) -> Login:
-        """Return the source's crypto user. On the clone it has the password that the clone's token or settings name.
+    def _crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
+        """Return the login of the source's crypto user for one of the two clusters.
 
-        Raises:
-            UsageError: The context names no crypto user.
+        On the clone, the password comes from the clone's token entry or settings if they name the same user.
+
+        Raises UsageError if the context names no crypto user.
         """
         if route.crypto_user:
             return self.connection.login(Replica.through_cli(cluster_id, route.crypto_user))
         tokens = {entry.cluster: entry for entry in reversed(self.context.tokens) if entry.user}
-        owner = tokens.get(route.source)
-        if owner:
-            user = owner.user
+        token_entry = tokens.get(route.source)
+        if token_entry:
+            user = token_entry.user
         else:
             user = self.connection.context_of(route.source).user
         if not user:
             raise UsageError("cannot list keys", "the context has no crypto user", ADD_CRYPTO_USER)
         if cluster_id in tokens and tokens[cluster_id].user == user:
-            owner = tokens[cluster_id]
+            token_entry = tokens[cluster_id]
         elif self._has_own_password(route, cluster_id, user):
-            owner = None
-        if owner:
-            return self.connection.login(Replica(name=owner.name, cluster_id=owner.cluster))
+            token_entry = None
+        if token_entry:
+            return self.connection.login(Replica(name=token_entry.name, cluster_id=token_entry.cluster))
         return self.connection.login(Replica(name=cluster_id, cluster_id=cluster_id))
 
     def _has_own_password(self, route: Replication, cluster_id: str, user: str) -> bool:
@@ -337,7 +347,7 @@ class KeyReplication(Service):
         return context.user == user and context.password != self.connection.context_of(route.source).password
 
 
-def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:
+def _left_out_warnings(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:
     """Return the warnings about the keys that a replication of all keys does not bring to the clone."""
     warnings: list[str] = [
         KeyLeftOut(f"left out {key_name(source.keys[reference])}: {obstacle.why}; " + obstacle.fix)
@@ -367,7 +377,7 @@ def _read_named(names: Sequence[KeyName], session: CliSession, cluster_id: str) 
     return list(source.reports.values())
 
 
-def _read_some(
+def _read_by_reference_or_label(
     references: Collection[str], labels: Collection[bytes], session: CliSession, cluster_id: str
 ) -> Sequence[ReportedKey]:
     """Read at least the keys with these key-references or labels."""
@@ -377,7 +387,7 @@ def _read_some(
     return [*keys, *keys_with_labels(session, set(filter(None, labels)))]
 
 
-def _steps(
+def _replication_steps(
     route: Replication, users: Sequence[str], own_keys: Sequence[ReportedKey], foreign_keys: Sequence[ReportedKey]
 ) -> Iterator[Step]:
     """Yield the steps that replicate users, the crypto user's own keys and those of others, and then compare."""
@@ -385,7 +395,7 @@ def _steps(
         says = f"replicate {counted(len(users), 'user')} as {route.admin}: {', '.join(users)}"
         yield Step(action=CloneAction.REPLICATE_USERS, says=says, inputs=replace(route, items=tuple(users)).stored())
     for keys, admin in ((own_keys, ""), (foreign_keys, route.admin)):
-        for batch in (keys[start : start + _BATCH] for start in range(0, len(keys), _BATCH)):
+        for batch in (keys[start : start + _KEYS_PER_STEP] for start in range(0, len(keys), _KEYS_PER_STEP)):
             as_admin = f" as {admin}" if admin else ""
             says = f"replicate {counted(len(batch), 'key')}{as_admin}: "
             labels = tuple(identity.label.hex() for identity in reports_of(batch))

@@ -1,4 +1,9 @@
-"""The step after a copy or a rotation that checks whether every HSM of the cluster lists the new keys."""
+"""The plan step that waits until every HSM of a cluster lists the keys that a copy or rotation has created.
+
+CloudHSM spreads a new key to the other HSMs by itself, but that can lag or fail. `KeyCopy` and `KeyRotation` add the
+step with `replication_check`, and `ReplicationCheck` runs it. For a cluster that PKCS#11 shows as one token, its
+*coverage* says whether every HSM has the keys.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +29,15 @@ from hsmctl.token.rules.replica import Replica
 
 @dataclass(frozen=True, kw_only=True)
 class _CheckInputs(Inputs):
-    """The new keys, and the replica that got them."""
+    """The stored inputs of the step: the new keys, and the HSM or token `to` on which they were created."""
 
     keys: tuple[str, ...]
-    """Each is class:id:label, with id and label in hex."""
+    """Each key as `class:id:label`, with id and label in hex."""
     to: str
     to_cluster: str
     to_chosen_user: str | None = None
     needed_for: str | None = None
-    """The next change, if it must not happen without evidence that every HSM has the keys."""
+    """The following change, such as "disable the old key", if it requires evidence that every HSM has the keys."""
 
     @property
     def identities(self) -> list[Identity]:
@@ -45,7 +50,7 @@ class _CheckInputs(Inputs):
 def replication_check(
     keys: Sequence[Key], target: Replica, cluster_id: str | None, needed_for: str | None = None
 ) -> tuple[Step, ...]:
-    """The step for keys that were created on `target`; none if that is not part of a cluster."""
+    """Return the step that checks keys created on `target`; no step if that belongs to no cluster."""
     if cluster_id is None:
         return ()
     identities = (key.identity for key in keys)
@@ -65,29 +70,29 @@ class ReplicationCheck(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """How to run the step."""
+        """The function that runs the step, by its action."""
         return {KeyAction.WAIT_KEYS: Runner(run=self._run, uses=token_uses)}
 
     def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Find the HSMs that list the keys.
+        """Wait until every HSM lists the keys, and return where they were seen.
 
-        Raises:
-            Conflict: The HSM that the keys were copied to does not list them.
-            Partial: Another HSM does not list them in time, or cannot be read, or evidence that is needed is missing.
+        Raises Conflict if the HSM on which the keys were created does not list them.
+
+        Raises Partial if another HSM does not list them in time or cannot be read, or if required evidence is missing.
         """
         inputs = _CheckInputs.of(step.inputs)
         service = self.use(Keys)
         cluster_id = inputs.to_cluster
-        first = self.connection.replica(inputs.to, cluster_id, inputs.to_chosen_user or "")
-        replicas = self.connection.key_replicas(self.account.cluster(cluster_id), first.user)
-        of_cluster = [replica for replica in replicas if replica.cluster_id == cluster_id]
-        others = [replica for replica in as_crypto_user(of_cluster, first.user) if replica != first]
-        yield f"checking {', '.join(replica.name for replica in (first, *others))}"
+        target = self.connection.replica(inputs.to, cluster_id, inputs.to_chosen_user or "")
+        replicas = self.connection.key_replicas(self.account.cluster(cluster_id), target.user)
+        cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster_id]
+        others = [replica for replica in as_crypto_user(cluster_replicas, target.user) if replica != target]
+        yield f"checking {', '.join(replica.name for replica in (target, *others))}"
         listed = service.search(
-            [first], lambda _, search: search.find_identities(inputs.identities), seconds=seconds_left()
+            [target], lambda _, search: search.find_identities(inputs.identities), seconds=seconds_left()
         )
-        keys = _find_keys(inputs.identities, listed, first)
-        created = service.wait_for_replicas(keys, (first, *others), seconds=seconds_left())
+        keys = _find_keys(inputs.identities, listed, target)
+        created = service.wait_for_replicas(keys, (target, *others), seconds=seconds_left())
         if created.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"
             present_on = ", ".join(created.seen_on) or "none"
@@ -108,7 +113,7 @@ class ReplicationCheck(Service):
 
 
 def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], replica: Replica) -> tuple[Key, ...]:
-    """The wanted keys, as the HSM that they were copied to lists them."""
+    """Return the wanted keys from a replica's listing, or raise Conflict if one is missing."""
     new_keys = tuple(key for key in keys if key.identity in wanted)
     missing = {*wanted} - {key.identity for key in new_keys}
     if missing:

@@ -1,4 +1,8 @@
-"""Searches with the filters of cloudhsm-cli, for work on single keys that has no PKCS#11 library."""
+"""Lets `KeySearch` find keys through cloudhsm-cli, for clusters whose client hosts have no PKCS#11 library.
+
+`KeySearch` asks its source for the keys that match a PKCS#11 template. `ReportedSource` translates each template to a
+filter of `key list` in cloudhsm-cli, and converts the resulting *reports* to `Key` objects.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class ReportedSource:
-    """The `KeySource` of a session that is logged in as a crypto user."""
+    """A `KeySource` that searches in a cloudhsm-cli session of a crypto user."""
 
     def __init__(self, session: CliSession) -> None:
         self._session = session
@@ -33,7 +37,7 @@ class ReportedSource:
         return self._list(key_filter)
 
     def public_values(self, key: Key) -> Mapping[str, bytes]:  # noqa: ARG002 - a KeySource
-        """Return none: the halves of a pair are found by their check value."""
+        """Return no values; with cloudhsm-cli, the halves of a pair are matched by their check value."""
         return {}
 
     def list_all(self) -> Sequence[Key]:

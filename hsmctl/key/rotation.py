@@ -1,6 +1,10 @@
-"""Rotates keys: creates a key with the old one's type, size, uses, users and quorum, and can disable the old key.
+"""Plans and runs `key rotate`, which creates a key with an old key's type, size, uses, users and quorum.
 
-The id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second one.
+The plan creates the key, checks that every HSM has it, shares it, and optionally disables the old key. A rotation *in
+place* (--rename-old) instead moves the old label to the new key. A *claim* in a step's inputs makes the step fail if an
+unrelated key has taken the label in the meantime.
+
+The new id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second one.
 """
 
 from __future__ import annotations
@@ -73,14 +77,14 @@ _KINDS = {
     "GENERIC": KeyKind.GENERIC,
     "EDWARDS": KeyKind.ED25519,
 }
-_OTHER_HALF = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
+_MATCHING_PUBLIC_USE = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
 _ROTATABLE = (ObjectClass.SECRET, ObjectClass.PRIVATE)
-_NOT_CARRIED = "the old key's sharing and quorum cannot be read, so the new key has neither"
+_ACCESS_UNKNOWN_WARNING = "the old key's sharing and quorum cannot be read, so the new key has neither"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Access:
-    """With whom the new key is shared, and what the plan says about that."""
+    """The users and quorum that the new key gets, with the plan's preconditions and warnings about them."""
 
     reference: str = ""
     """The old key's key-reference; empty if cloudhsm-cli was not asked."""
@@ -94,9 +98,9 @@ class _LabelClaim(Inputs):
     """The label that a rotation gives its new key, and which keys may have it meanwhile."""
 
     claimed_label: str = ""
-    """In hexadecimal; empty in the steps that do not check it, and in the plans of earlier versions."""
+    """The label in hex; empty in steps that do not check it, and in the plans of earlier versions."""
     allowed_ids: tuple[str, ...] = ()
-    """The ids of the new key and of the objects that had the label when the plan was made, each as `_id_word`."""
+    """The ids, as `0x` and hex, of the new key and of the objects that had the label when the plan was made."""
 
 
 class KeyRotation(Service):
@@ -105,51 +109,56 @@ class KeyRotation(Service):
     def plan(
         self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float, old_label: str = ""
     ) -> Plan:
-        """Plan to create a replacement key, check that every HSM has it and share it; `disable` turns the old key off.
+        """Plan to create a replacement key with `label`, check that every HSM has it, and share it.
 
-        With `old_label`, which the old key gets afterwards, `label` is only temporary.
+        Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
 
-        Raises:
-            Conflict: No key matches, hsmctl cannot create a key of its type or size, or it has no uses.
+        Args:
+            disable: Also disable the old key at the end.
+            old_label: For a rotation in place, the label that the old key will get; `label` is then only temporary.
         """
 
-        def look(
+        def read_old_key(
             replica: Replica, token: Token
         ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Precondition], str]:
             key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
-            free = _free_labels(replica, token, [identity.label for identity in new_identities(spec)], "--label")
+            label_checks = _free_label_checks(
+                replica, token, [identity.label for identity in new_identities(spec)], "--label"
+            )
             inputs = self.use(PlannedTokens).inputs(replica, token)
             old_name = ""
             if not disable:  # then the plan says how to disable it later
                 old_name = _name_to_type(token, key, name)
-            return replica, inputs, key, spec, free, old_name
+            return replica, inputs, key, spec, label_checks, old_name
 
         opener = self.connection.token_opener
-        replica, token_inputs, old, spec, free, old_name = opener.look(scope.replicas, seconds, look)
+        replica, token_inputs, old_key, spec, label_checks, old_name = opener.look(
+            scope.replicas, seconds, read_old_key
+        )
         identities = new_identities(spec)
-        access = self._access(replica, old, old_label or label, seconds)
+        access = self._read_access(replica, old_key, old_label or label, seconds)
         if access.wanted.has_quorum:
             generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
-        create = _with_claim(create_step(spec, old, token_inputs, access.wanted), spec.label, [spec.key_id])
-        (shared,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
-        sharing = [_share_step(shared, user, token_inputs) for user in access.wanted.users]
+        create = _add_label_claim(create_step(spec, old_key, token_inputs, access.wanted), spec.label, [spec.key_id])
+        (shared_identity,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
+        share_steps = [_share_step(shared_identity, user, token_inputs) for user in access.wanted.users]
         needed_for = None
         if disable:
             needed_for = "disable the old key"
-        elif sharing:
+        elif share_steps:
             needed_for = "share the new key"
-        new = [Key(identity=identity, key_type="") for identity in identities]
-        steps = (create, *replication_check(new, replica, scope.cluster_id, needed_for), *sharing)
-        preconditions = (*free, *access.preconditions)
+        new_keys = [Key(identity=identity, key_type="") for identity in identities]
+        steps = (create, *replication_check(new_keys, replica, scope.cluster_id, needed_for), *share_steps)
+        preconditions = (*label_checks, *access.preconditions)
         if not old_label and all(check.met for check in preconditions):
             preconditions += self.use(KeyLabels).preconditions(replica, identities)
-        preconditions = self._without_unproved_ticks(replica, free, preconditions)
+        preconditions = self._mark_unconfirmed_labels(replica, label_checks, preconditions)
         if disable:
-            disabling = self._plan_disabling(scope, old, seconds)
+            disabling = self._plan_disabling(scope, old_key, seconds)
             same_users = []
             if access.reference:
-                same_users.append(_same_users(access.reference, spec, token_inputs))
+                same_users.append(_same_users_precondition(access.reference, spec, token_inputs))
             last_steps = (replace(step, preconditions=(*step.preconditions, *same_users)) for step in disabling.steps)
             plan = replace(
                 disabling, steps=(*steps, *last_steps), preconditions=(*preconditions, *disabling.preconditions)
@@ -161,7 +170,7 @@ class KeyRotation(Service):
             if access.wanted.has_quorum:
                 warning += " --bundle approve.json"
             plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
-        title = self.use(PlannedTokens).title(f"rotate {old.identity} to {label}", replica)
+        title = self.use(PlannedTokens).title(f"rotate {old_key.identity} to {label}", replica)
         return replace(plan, title=title, warnings=(*access.warnings, *plan.warnings))
 
     def plan_in_place(self, scope: ChangeScope, name: KeyName, old_label: str, *, seconds: float) -> Plan:
@@ -169,20 +178,20 @@ class KeyRotation(Service):
 
         The new key is created and shared under a temporary label. It is renamed first, so the label always finds a key.
 
-        Raises:
-            Conflict: As in `plan`.
-            UsageError: cloudhsm-cli cannot be given one of the labels.
+        Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
+
+        Raises UsageError if one of the labels cannot be passed to cloudhsm-cli.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition], list[bytes]]:
+        def read_old_labels(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition], list[bytes]]:
             key = find_one(token, name, _ROTATABLE, replica.name)
             retired = _retired_labels(key, related_keys(token, key), old_label.encode(errors="surrogateescape"))
             holder_ids = [holder.identity.key_id for holder in token.objects.find({"label": key.identity.label})]
-            return retired, _free_labels(replica, token, retired.values(), "--rename-old"), holder_ids
+            return retired, _free_label_checks(replica, token, retired.values(), "--rename-old"), holder_ids
 
-        retired, free, holder_ids = self.connection.token_opener.look(scope.replicas, seconds, look)
+        retired, label_checks, holder_ids = self.connection.token_opener.look(scope.replicas, seconds, read_old_labels)
         if not old_label:
-            free[0].check()
+            label_checks[0].check()
         temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
         rotation = self.plan(scope, name, temporary, disable=False, seconds=seconds, old_label=old_label)
         renamings = [self._plan_renaming(scope, retired, label, seconds) for label in dict.fromkeys(retired.values())]
@@ -202,7 +211,7 @@ class KeyRotation(Service):
                 "key rotate", name.text, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}
             )
             raise UsageError(f"the new key cannot take over the label {old}", error.why, fix) from error
-        preconditions = [*free, *rotation.preconditions]
+        preconditions = [*label_checks, *rotation.preconditions]
         for renaming in renamings:
             preconditions += [check for check in renaming.preconditions if check not in preconditions]
         if all(check.met for check in preconditions):
@@ -215,24 +224,28 @@ class KeyRotation(Service):
         # Checked again after the new key has the label: of two rotations at once, at least one then sees the other.
         allowed_ids = [*holder_ids, spec_of_inputs(create.inputs).key_id]
         retiring = [step for renaming in renamings for step in renaming.steps]
-        parts = (rotation.steps, take_over, retiring)
-        claiming_parts = [
-            (*(_with_claim(step, old.label, allowed_ids) for step in part[:1]), *part[1:]) for part in parts
+        phases = (rotation.steps, take_over, retiring)
+        claiming_phases = [
+            (*(_add_label_claim(step, old.label, allowed_ids) for step in phase[:1]), *phase[1:]) for phase in phases
         ]
         return replace(
             rotation,
             title=self.use(PlannedTokens).title(
                 f"rotate {old} and rename the old key to {old_label}", scope.replicas[0]
             ),
-            steps=tuple(step for part in claiming_parts for step in part),
-            preconditions=self._without_unproved_ticks(scope.replicas[0], free, preconditions),
+            steps=tuple(step for phase in claiming_phases for step in phase),
+            preconditions=self._mark_unconfirmed_labels(scope.replicas[0], label_checks, preconditions),
             warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
         )
 
-    def _without_unproved_ticks(
+    def _mark_unconfirmed_labels(
         self, replica: Replica, free: Sequence[Precondition], checks: Sequence[Precondition]
     ) -> tuple[Precondition, ...]:
-        """Return the checks, in which a label is `free` only if cloudhsm-cli has confirmed what one HSM listed."""
+        """Return `checks`, with the passed label checks in `free` marked unknown unless cloudhsm-cli confirmed them.
+
+        On a cluster those checks rest on the listing of one HSM. They count as confirmed if there is a client host and
+        no check is failed or unknown.
+        """
         is_doubted = any(check.unknown or not check.holds for check in checks)
         if not replica.cluster_id or (self.connection.host_names(replica.cluster_id) and not is_doubted):
             return tuple(checks)
@@ -254,14 +267,18 @@ class KeyRotation(Service):
 
         return self.use(KeyChange).plan_disable(scope, choose, seconds=seconds)
 
-    def _access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
-        """Ask cloudhsm-cli who uses the old key and whether it has a quorum; PKCS#11 shows neither."""
+    def _read_access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
+        """Ask cloudhsm-cli for the old key's users and quorum, and check that the new key can get them.
+
+        Args:
+            added_label: The label that the rotation adds to those users' keys; none of them may have it already.
+        """
         if not replica.cluster_id:
             if "cloudhsm" in replica.address:
-                return _Access(warnings=(f"{_NOT_CARRIED}: " + set_token_cluster(replica.name),))
+                return _Access(warnings=(f"{_ACCESS_UNKNOWN_WARNING}: " + set_token_cluster(replica.name),))
             return _Access()
         if not self.connection.host_names(replica.cluster_id):
-            return _Access(warnings=(f"{_NOT_CARRIED}: " + ADD_CLIENT,))
+            return _Access(warnings=(f"{_ACCESS_UNKNOWN_WARNING}: " + ADD_CLIENT,))
         try:
             with self.use(ClusterKeys).session(replica, seconds) as (console, session):
                 report = only_report(session, old)
@@ -289,9 +306,9 @@ class KeyRotation(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step of these plans."""
-        making = Runner(run=self._make, look=self._look, before=self._check_claim, uses=token_uses)
-        renaming = Runner(run=self._rename, look=self._look_renamed, before=self._check_claim, uses=change_uses)
+        """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
+        making = Runner(run=self._create_key, look=self._results_if_created, before=self._check_claim, uses=token_uses)
+        renaming = Runner(run=self._rename, look=self._results_if_renamed, before=self._check_claim, uses=change_uses)
         changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
         return {
             KeyAction.MAKE_KEY: making,
@@ -302,10 +319,10 @@ class KeyRotation(Service):
 
     @property
     def readers(self) -> Mapping[str, Reader]:
-        """Return the readers that check, before the old key is disabled, that its users have the new one."""
-        return {SAME_USERS: self._read_users}
+        """The function that checks, before the old key is disabled, that all its users have the new one."""
+        return {SAME_USERS: self._recheck_same_users}
 
-    def _read_users(self, planned: Precondition, results: StepResults) -> Precondition:
+    def _recheck_same_users(self, planned: Precondition, results: StepResults) -> Precondition:
         inputs = SameUsersInputs.of(planned.inputs)
         replica = self.use(PlannedTokens).replica(planned.inputs, results.get("cluster_id"))
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
@@ -328,14 +345,14 @@ class KeyRotation(Service):
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             holders = token.objects.find({"label": label})
         for holder in holders:
-            if holder.identity.object_class in _ROTATABLE and _id_word(holder.identity.key_id) not in claim.allowed_ids:
+            if holder.identity.object_class in _ROTATABLE and _id_text(holder.identity.key_id) not in claim.allowed_ids:
                 why = f"{uri_of(holder.identity)} is new since this plan was made, as after another rotation"
                 listing = Command("key list", cluster=SAME_CLUSTER)
                 fix = "see which keys have the label, and abandon this operation if it is open: " + listing
                 raise Conflict(f"another key has got the label {text(label)}", why, fix)
         return {}
 
-    def _make(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _create_key(self, step: Step, results: StepResults) -> Wait[StepResults]:
         spec = spec_of_inputs(step.inputs)
         yield f"creating {text(spec.label)}"
         with self.use(PlannedTokens).opened_for(step, results) as (replica, _):
@@ -350,8 +367,11 @@ class KeyRotation(Service):
             raise Partial(error.what, error.why, error.hint) from error
         return {"made": uri_of(new_identities(spec)[0])}
 
-    def _look(self, step: Step, results: StepResults) -> StepResults | None:
-        """Check by id and label whether the key was created, check its rights, and record it in the journal."""
+    def _results_if_created(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the results of an interrupted creation if the key exists, or else None.
+
+        An existing key has its rights checked and is recorded in the journal.
+        """
         spec = spec_of_inputs(step.inputs)
         with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
             namesakes = token.objects.find({"id": spec.key_id})
@@ -364,7 +384,7 @@ class KeyRotation(Service):
         return {"made": uri_of(new_identities(spec)[0])}
 
     def _rename(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Plan and run the renaming now: the key's fingerprint and key-reference were unknown before it existed."""
+        """Plan and run the renaming of the new key, whose fingerprint and reference were unknown until now."""
         identity = key_of_inputs(step.inputs).identity
         with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
             self._check_still_free(step, replica, token)
@@ -387,9 +407,9 @@ class KeyRotation(Service):
         return self._rename_results(step)
 
     def _check_still_free(self, step: Step, replica: Replica, token: Token) -> None:
-        """Refuse to hand a label on if the old key can no longer get its new one, as after a long interruption."""
+        """Refuse to move the label if the old key's future label has been taken, as after a long interruption."""
         labels = [*map(bytes.fromhex, FreeLabelsInputs.of(step.inputs).free_labels)]
-        checks = _free_labels(replica, token, labels, "--rename-old")
+        checks = _free_label_checks(replica, token, labels, "--rename-old")
         checks += self.use(KeyLabels).preconditions(
             replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels]
         )
@@ -397,7 +417,7 @@ class KeyRotation(Service):
             replace(check, fix="rename that key and resume the operation, or abandon it").check()
         warn_of_unchecked(checks)
 
-    def _look_renamed(self, step: Step, results: StepResults) -> StepResults | None:
+    def _results_if_renamed(self, step: Step, results: StepResults) -> StepResults | None:
         renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
@@ -412,19 +432,19 @@ class KeyRotation(Service):
         return {"made": uri_of(renamed)}
 
 
-def _with_claim(step: Step, label: bytes, allowed_ids: Iterable[bytes]) -> Step:
+def _add_label_claim(step: Step, label: bytes, allowed_ids: Iterable[bytes]) -> Step:
     """Return the step with the check that only keys with these ids have this label."""
-    claim = _LabelClaim(claimed_label=label.hex(), allowed_ids=tuple(map(_id_word, allowed_ids)))
+    claim = _LabelClaim(claimed_label=label.hex(), allowed_ids=tuple(map(_id_text, allowed_ids)))
     return replace(step, inputs={**step.inputs, **claim.stored()})
 
 
-def _id_word(key_id: bytes) -> str:
-    """Return an id as a word, also if it is empty."""
+def _id_text(key_id: bytes) -> str:
+    """Return an id as `0x` and hex, so that an empty id is not stored as an empty string."""
     return f"0x{key_id.hex()}"
 
 
-def _free_labels(replica: Replica, token: Token, labels: Iterable[bytes], option: str) -> list[Precondition]:
-    """Check that each label is valid, and that no object on the token has it."""
+def _free_label_checks(replica: Replica, token: Token, labels: Iterable[bytes], option: str) -> list[Precondition]:
+    """Return a precondition for each label: that it is valid, and that no object on the token has it."""
     fix = OptionAdvice(f"choose another {option}", in_window="choose another label in the form")
     checks = []
     for label in dict.fromkeys(labels):
@@ -468,7 +488,7 @@ def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) ->
     return Step(action=KeyAction.RENAME_NEW_KEY, says=says, inputs=inputs)
 
 
-def _same_users(old_reference: str, spec: KeySpec, token_inputs: Mapping[str, str]) -> Precondition:
+def _same_users_precondition(old_reference: str, spec: KeySpec, token_inputs: Mapping[str, str]) -> Precondition:
     return Precondition(
         key=SAME_USERS,
         what="every user of the old key gets the new one",
@@ -519,18 +539,18 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
         public_label=public_label,
         key_id=secrets.token_bytes(8),
         extractable="extractable" in key.attributes,
-        attributes=_attributes(key, halves, kind),
+        attributes=_replacement_attributes(key, halves, kind),
     )
 
 
-def _attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:
+def _replacement_attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:
     """Return the uses and restrictions of a key and of its public key."""
     rights = _rights(key)
     if kind not in PAIRED:
         return {"secret": rights}
     if len(halves) == 1:
         return {"private": rights, "public": _rights(halves[0])}
-    public_uses = (other for use, other in _OTHER_HALF.items() if use in rights)
+    public_uses = (other for use, other in _MATCHING_PUBLIC_USE.items() if use in rights)
     public = {use: True for use in public_uses if all(use in half.attributes for half in halves)}
     return {"private": rights, "public": public}
 

@@ -1,4 +1,9 @@
-"""Shares a cluster's keys with other crypto users, and ends that: the plans and their steps, with cloudhsm-cli."""
+"""Plans and runs `key share` and `key unshare`, which change the crypto users who can use a cluster's keys.
+
+PKCS#11 has no sharing, so every step logs in to cloudhsm-cli as the key's owner. A plan has one step for each key and
+user. A step collects quorum approvals if the key needs them, and then confirms the change in the key's *report*,
+cloudhsm-cli's description of it.
+"""
 
 from __future__ import annotations
 
@@ -53,12 +58,12 @@ class KeyShare(Service):
         if scope.cluster_id is None:
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, Command("token list", cluster=SAME_CLUSTER))
-        replica, token, _, chosen = self.use(KeyChange).chosen(scope, choose, seconds)
+        replica, token, _, selected = self.use(KeyChange).chosen(scope, choose, seconds)
         owner = self.connection.login(replica).user.lower()
-        shareable = [key for key in chosen if key.identity.object_class is not ObjectClass.PUBLIC]
+        shareable = [key for key in selected if key.identity.object_class is not ObjectClass.PUBLIC]
         if not shareable:
-            for foreign in self.use(KeyChange).owner_checks(replica, chosen, seconds):
-                foreign.check()
+            for failure in self.use(KeyChange).owner_checks(replica, selected, seconds):
+                failure.check()
             why = "every crypto user can use every public key"
             raise Conflict(
                 f"cannot {wanted.verb} a public key",
@@ -69,7 +74,7 @@ class KeyShare(Service):
             users = console.users()
             connected = len(console.hsms())
             listed = reports_for(session, shareable)
-        reports = [_only_one(key, listed) for key in shareable]
+        reports = [_single_report(key, listed) for key in shareable]
         preconditions = (
             self.reaches_all(scope.cluster_id, console.host, connected),
             *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
@@ -78,7 +83,7 @@ class KeyShare(Service):
         clashes = LabelClashes()
         if wanted.shared and all(check.met for check in preconditions):
             clashes = self._label_clashes(scope.cluster_id, reports, wanted.users)
-        steps = tuple(_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
+        steps = tuple(_sharing_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
         if len(shareable) == 1:
             what = str(shareable[0].identity)
         else:
@@ -95,12 +100,18 @@ class KeyShare(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """How to run the steps of these plans."""
-        runner = Runner(run=self._run, look=self._look, uses=_uses)
+        """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
+        runner = Runner(run=self._change_sharing, look=self._results_if_done, uses=_uses)
         return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}
 
     def reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
-        """The client changes each HSM itself, and nothing repairs one that it has missed."""
+        """Return the precondition that the client host is connected to every HSM of the cluster.
+
+        cloudhsm-cli changes each HSM itself, and nothing repairs an HSM that it has missed.
+
+        Args:
+            connected: The number of HSMs to which `host` is connected.
+        """
         cluster = self.account.cluster(cluster_id)
         members = cluster.member_count
         states = "ACTIVE or DEGRADED" if members > len(cluster.active_hsms) else "ACTIVE"
@@ -112,8 +123,11 @@ class KeyShare(Service):
             fix=Command("client check", host, cluster=SAME_CLUSTER),
         )
 
-    def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """An approval token is valid only in its session, which therefore has no time limit as a whole."""
+    def _change_sharing(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Share or unshare one key with one user, after collecting any approvals.
+
+        A quorum token is valid only in its session, so the session as a whole has no time limit.
+        """
         inputs = ShareInputs.of(step.inputs)
         shared = step.action == KeyAction.SHARE_KEY
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
@@ -123,7 +137,7 @@ class KeyShare(Service):
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
-            key = _key_of(session, inputs)
+            key = _report_for_step(session, inputs)
             if is_as_wanted(key, inputs.with_user, shared=shared):
                 return {}
             request = ApprovalRequest(
@@ -145,17 +159,18 @@ class KeyShare(Service):
                 raise Partial(step.says, "the change is not on every HSM", "run the command again")
         return {}
 
-    def _look(self, step: Step, results: StepResults) -> StepResults | None:
+    def _results_if_done(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return empty results if the key's sharing is already as the step wants it, or else None."""
         inputs = ShareInputs.of(step.inputs)
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
-            key = _key_of(session, inputs)
+            key = _report_for_step(session, inputs)
         if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY):
             return {}
         return None
 
 
-def _step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str, str]) -> Step:
+def _sharing_step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str, str]) -> Step:
     return Step(
         action=KeyAction.SHARE_KEY if wanted.shared else KeyAction.UNSHARE_KEY,
         says=f"{wanted.verb} {key.object_class} {printable(key.label)} ({key.reference}) with {user}",
@@ -170,15 +185,14 @@ def _uses(step: Step, results: StepResults) -> Uses:
 
 
 def only_report(session: CliSession, key: Key) -> ReportedKey:
-    """What cloudhsm-cli reports about a key.
+    """Fetch cloudhsm-cli's report of a key.
 
-    Raises:
-        Conflict: It does not list the key exactly once.
+    Raises Conflict if cloudhsm-cli does not list the key exactly once.
     """
-    return _only_one(key, reports_for(session, [key]))
+    return _single_report(key, reports_for(session, [key]))
 
 
-def _only_one(key: Key, listed: Reports) -> ReportedKey:
+def _single_report(key: Key, listed: Reports) -> ReportedKey:
     reports = matching(key, listed)
     if len(reports) != 1:
         why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
@@ -190,7 +204,7 @@ def _only_one(key: Key, listed: Reports) -> ReportedKey:
     return reports[0]
 
 
-def _key_of(session: CliSession, inputs: ShareInputs) -> ReportedKey:
+def _report_for_step(session: CliSession, inputs: ShareInputs) -> ReportedKey:
     if identity := inputs.new_identity:
         return only_report(session, Key(identity=identity, key_type=""))
     return by_reference(session, inputs.reference)

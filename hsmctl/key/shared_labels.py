@@ -1,4 +1,9 @@
-"""Whether a shared key's label is free for its other users, whose keys the owner does not see. No key is used."""
+"""Checks whether the users who are to share a key already have another key with its label.
+
+Their applications could then find the wrong key. The owner cannot see those users' keys, so this service logs in to
+cloudhsm-cli as each of them whose password is stored; the others only cause a warning. It is called before a key is
+shared, or a shared key is created, rotated or renamed. No key is used.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +22,17 @@ from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.token.rules.key import ObjectClass
 
-_CLOSING_SECONDS = 1.0
-"""The time after its deadline in which a search hands over what it has."""
+_GRACE_SECONDS = 1.0
+"""Extra seconds after the deadline in which a search can still return its partial result."""
 
 
 class LabelClashes(NamedTuple):
     """What was found among the keys of other users."""
 
     failures: tuple[Precondition, ...] = ()
-    """One for each user and label that is in use."""
+    """A failed precondition for each user and label that is in use."""
     warnings: tuple[str, ...] = ()
-    """About the users whose keys were not listed."""
+    """Warnings about the users whose keys could not be listed."""
 
 
 class SharedLabels(Service):
@@ -36,41 +41,54 @@ class SharedLabels(Service):
     def clashes(
         self, cluster_id: str, labels: Mapping[str, Collection[str]], fix: str, own: Collection[str] = ()
     ) -> LabelClashes:
-        """Look for private and secret keys with the `labels` that each user is to get; `own` references are skipped."""
-        wanted = {user: sorted(filter(None, of_user)) for user, of_user in labels.items() if any(of_user)}
+        """Search each user's private and secret keys for the labels that the user is about to get.
+
+        Args:
+            labels: The new labels, by user.
+            fix: The advice to put in each failure.
+            own: The references of keys that do not count, such as the key that is being renamed.
+        """
+        wanted = {user: sorted(filter(None, user_labels)) for user, user_labels in labels.items() if any(user_labels)}
         if not wanted:
             return LabelClashes()
         deadline = end_of_limit(self.clock)
         list_keys = partial(self._list_keys, cluster_id, wanted, deadline)
         try:
-            listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
+            listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
         except Interrupted:
             raise
         except HsmctlError as error:
-            return LabelClashes(warnings=tuple(_not_checked(user, wanted[user], str(error), "") for user in wanted))
+            return LabelClashes(
+                warnings=tuple(_not_checked_warning(user, wanted[user], str(error), "") for user in wanted)
+            )
         taken = {
             (user, key.label)
             for key in listing.keys
             if key.object_class != ObjectClass.PUBLIC and key.reference not in own
             for user in (*key.owners, *key.shared, listing.lister[key.reference])
         }
-        failures = (_in_use(user, label, fix) for user in wanted for label in wanted[user] if (user, label) in taken)
+        failures = (
+            _label_in_use_failure(user, label, fix)
+            for user in wanted
+            for label in wanted[user]
+            if (user, label) in taken
+        )
         unlisted = (other for other in listing.unlisted if other.user in wanted)
-        warnings = (_not_checked(other.user, wanted[other.user], other.why, other.fix) for other in unlisted)
+        warnings = (_not_checked_warning(other.user, wanted[other.user], other.why, other.fix) for other in unlisted)
         return LabelClashes(tuple(failures), tuple(warnings))
 
     def _list_keys(self, cluster_id: str, wanted: Mapping[str, Collection[str]], deadline: float) -> ClusterKeyListing:
-        labels = {label for of_user in wanted.values() for label in of_user}
-        having = None
+        labels = {label for user_labels in wanted.values() for label in user_labels}
+        cli_filter = None
         if len(labels) == 1:
-            having = {"label": labels.pop()}
+            cli_filter = {"label": labels.pop()}
         listings = self.use(KeyListings)
         with self.connection.console.open(cluster_id) as console:
             logins = listings.logins(cluster_id, console.users(), only=wanted)
-            return listings.through(console, logins, deadline=deadline, having=having)
+            return listings.through(console, logins, deadline=deadline, having=cli_filter)
 
 
-def _in_use(user: str, label: str, fix: str) -> Precondition:
+def _label_in_use_failure(user: str, label: str, fix: str) -> Precondition:
     name = printable(label)
     return Precondition(
         what=f"the label {name} is free for {user}",
@@ -83,5 +101,5 @@ def _in_use(user: str, label: str, fix: str) -> Precondition:
     )
 
 
-def _not_checked(user: str, labels: list[str], why: str, fix: str) -> str:
+def _not_checked_warning(user: str, labels: list[str], why: str, fix: str) -> str:
     return joined("; ", (f"not checked whether {user} already has a key with the label {some(labels)}: {why}", fix))

@@ -1,6 +1,8 @@
-"""Uses keys to sign, verify and compute MACs, for data of any size.
+"""Creates and verifies signatures and MACs with a key on a token, for `key sign`, `key verify` and `key mac`.
 
-Each request uses only the named key; nothing runs by itself.
+For RSA and ECDSA the data is hashed locally, so it can have any size. EdDSA and MACs send the data itself to the token,
+which may limit it. `Signing` holds the algorithm, hash and mechanism for one key, and `parts` is the input in chunks. A
+key is used only when the operator names it in a request.
 """
 
 from __future__ import annotations
@@ -27,10 +29,17 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.rsa_padding import SignatureForm, hash_size, signature_forms
 from hsmctl.token.token_opener import find_one
 
-_VERIFIES = (ObjectClass.PUBLIC, ObjectClass.SECRET, ObjectClass.PRIVATE)
-_WHOLE_MOST = 4_000_000
+_VERIFYING_CLASSES = (ObjectClass.PUBLIC, ObjectClass.SECRET, ObjectClass.PRIVATE)
+_MAX_EDDSA_BYTES = 4_000_000
 """Maximum bytes for EdDSA, which needs all data in one request."""
-_CLOUDHSM_MOST = {"": 16_000, "sha1": 16_288, "sha224": 16_256, "sha256": 16_288, "sha384": 16_224, "sha512": 16_224}
+_CLOUDHSM_MAX_BYTES = {
+    "": 16_000,
+    "sha1": 16_288,
+    "sha224": 16_256,
+    "sha256": 16_288,
+    "sha384": 16_224,
+    "sha512": 16_224,
+}
 """Maximum bytes on CloudHSM for EdDSA, and for HMAC by hash (user guide, PKCS#11 mechanisms)."""
 
 
@@ -95,7 +104,7 @@ class KeySignatures(Service):
         self._check_mask(replicas, "verify", options)
         signature = binary_of(signature)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
-            key = find_one(token, name, _VERIFIES, replica.name)
+            key = find_one(token, name, _VERIFYING_CLASSES, replica.name)
             signing = options.method(key)
             token_input = _token_input(token, signing, parts, options)
             raw_signature = _raw_signature(key, signing, signature, der=options.der)
@@ -109,16 +118,17 @@ class KeySignatures(Service):
                 return why
             forms = _rsa_forms(token, key, raw_signature)
             if options.salt == "auto":
-                signing = _with_found_salt(signing, forms)
+                signing = _use_detected_salt(signing, forms)
             if _is_valid(token, key, signing, token_input, raw_signature):
                 return None
-        if forms and _form(signing) not in forms:
+        if forms and _expected_form(signing) not in forms:
             return f"it was made with other options: {forms[0].options}"
         if forms:
             return "the data differs from what was signed"
         return "wrong key or hash, or the data or signature was modified"
 
     def _check_mask(self, replicas: Sequence[Replica], what: str, options: SignatureOptions) -> None:
+        """Refuse a PSS mask hash (MGF1) that CloudHSM does not support, before the login."""
         pss = Mechanism(name="RSA_PKCS_PSS", hash=options.digest, mgf=options.mgf)
         self.use(CloudHsmLimits).check(replicas, what, lambda hsm: hsm.using(pss))
 
@@ -150,15 +160,16 @@ def _raw_signature(key: Key, signing: Signing, signature: bytes, *, der: bool) -
 def _token_input(
     token: Token, signing: Signing, parts: Iterable[bytes], options: SignatureOptions
 ) -> bytes | Iterator[bytes]:
-    """Return what the token gets: one piece, which every token supports, or for large data its parts.
+    """Return the input for the token: the digest, the whole data, or for a large MAC an iterator of chunks.
 
-    Raises:
-        UsageError: The data is too long for the algorithm or the token.
+    A single piece is preferred, because every token supports that.
+
+    Raises UsageError if the data is too long for the algorithm or the token.
     """
     if not signing.token_hashes:
         return signature_input(signing, parts, prehashed=options.prehashed)
-    if most := _longest_input(token, signing):
-        return _whole_data(signing, parts, most)
+    if max_bytes := _longest_input(token, signing):
+        return _read_limited(signing, parts, max_bytes)
     rest = iter(parts)
     first = next(rest, b"")
     second = next(rest, None)
@@ -174,23 +185,23 @@ def single_input(token: Token, signing: Signing, data: bytes) -> bytes:
         UsageError: The data is too long for EdDSA on this token.
     """
     if signing.token_hashes:
-        return _whole_data(signing, [data], _longest_input(token, signing))
+        return _read_limited(signing, [data], _longest_input(token, signing))
     return signature_input(signing, [data], prehashed=False)
 
 
-def _whole_data(signing: Signing, parts: Iterable[bytes], most: int) -> bytes:
-    data = at_most(parts, most)
-    if len(data) > most:
-        why = f"{signing.algorithm} takes at most {most:,} bytes here"
+def _read_limited(signing: Signing, parts: Iterable[bytes], max_bytes: int) -> bytes:
+    data = at_most(parts, max_bytes)
+    if len(data) > max_bytes:
+        why = f"{signing.algorithm} takes at most {max_bytes:,} bytes here"
         raise UsageError("the data is too long", why, "use the file's checksum instead: sha256sum FILE")
     return data
 
 
 def _longest_input(token: Token, signing: Signing) -> int:
-    """Return the limit of an algorithm that the token hashes for; 0 if none is known."""
+    """Return the maximum data size for an algorithm in which the token hashes the data; 0 if none is known."""
     if signing.algorithm in ("eddsa", "hmac") and token.objects.describe().is_cloudhsm:
-        return _CLOUDHSM_MOST[signing.hash]
-    return _WHOLE_MOST if signing.algorithm == "eddsa" else 0
+        return _CLOUDHSM_MAX_BYTES[signing.hash]
+    return _MAX_EDDSA_BYTES if signing.algorithm == "eddsa" else 0
 
 
 def _signature_size(key: Key, signing: Signing) -> int:
@@ -205,6 +216,7 @@ def _signature_size(key: Key, signing: Signing) -> int:
 
 
 def _rsa_forms(token: Token, key: Key, signature: bytes) -> list[SignatureForm]:
+    """Return the paddings and hashes with which an RSA signature can have been made; empty for other keys."""
     if key.key_type != "RSA":
         return []
     values = token.objects.values(key)
@@ -215,12 +227,13 @@ def _rsa_forms(token: Token, key: Key, signature: bytes) -> list[SignatureForm]:
     return []
 
 
-def _form(signing: Signing) -> SignatureForm:
+def _expected_form(signing: Signing) -> SignatureForm:
     return SignatureForm(
         signing.algorithm, signing.hash, signing.mechanism.mgf or signing.mechanism.hash, signing.mechanism.salt
     )
 
 
-def _with_found_salt(signing: Signing, forms: Sequence[SignatureForm]) -> Signing:
-    salts = (form.salt for form in forms if form == _form(signing)._replace(salt=form.salt))
+def _use_detected_salt(signing: Signing, forms: Sequence[SignatureForm]) -> Signing:
+    """Return `signing` with the PSS salt length that was detected in the signature, if the rest matches."""
+    salts = (form.salt for form in forms if form == _expected_form(signing)._replace(salt=form.salt))
     return replace(signing, mechanism=replace(signing.mechanism, salt=next(salts, signing.mechanism.salt)))

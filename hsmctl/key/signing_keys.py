@@ -1,4 +1,8 @@
-"""Signing keys for approvals and MFA, in PEM files or on PKCS#11 tokens."""
+"""Opens the private key with which a person signs quorum approvals, MFA logins or documents.
+
+The key's *place* is either the path of a PEM file or the `pkcs11:` URI of a key on a token. In both cases the result is
+a `SigningKey`, which has the public key and the functions that sign.
+"""
 
 from __future__ import annotations
 
@@ -30,19 +34,22 @@ class SigningKeyOpener(Service):
     """Opens a key by its path, or by its `pkcs11:` URI if it is on a token of the context."""
 
     def open(self, place: str, passphrase: Callable[[], Secret], *, for_hsm: bool = True) -> SigningKey:
-        """Open a key. A key on a token is searched now; each signature needs a login with the PIN.
+        """Open the key at `place`. A key on a token is found now, and each signature then logs in again.
 
-        HSMs verify only RSA-2048; documents can be signed with any RSA or EC key.
+        Raises UsageError if the key is of another type, or the URI is not valid.
 
-        Raises:
-            UsageError: the key is of another type, or the URI is not valid.
-            Conflict: the context has no such token, or the token has no such key.
-            Denied: the PIN is refused, other users can read the file, or its passphrase is wrong.
+        Raises Conflict if the context has no such token, or the token has no such key.
+
+        Raises Denied if the PIN is refused, other users can read the file, or its passphrase is wrong.
+
+        Args:
+            passphrase: Called only for an encrypted key file.
+            for_hsm: Require RSA-2048, the only type that HSMs verify. Documents can be signed with any RSA or EC key.
         """
         if not place.startswith(SCHEME):
             return open_key_file(place, passphrase, for_hsm=for_hsm)
         name = KeyName.parse(place)
-        replica = self._token(name.uri)
+        replica = self._token_for_uri(name.uri)
         key, public_pem = self.use(KeyCertificates).public((replica,), name, seconds=seconds_left())
         is_ec = key.key_type == "EC"
         if not is_ec and key.key_type != "RSA":
@@ -80,7 +87,7 @@ class SigningKeyOpener(Service):
 
         return SigningKey(public_pem.decode(), partial(sign, prehashed=True), sign_data)
 
-    def _token(self, uri: Uri) -> Replica:
+    def _token_for_uri(self, uri: Uri) -> Replica:
         tokens = self._tokens()
         name = (uri.token or b"").decode(errors="replace")
         if name not in tokens and is_id(name):

@@ -1,4 +1,9 @@
-"""Answers the requests of an SSH agent's clients with keys that stay on their token."""
+"""Signs the requests of SSH clients with keys that stay on their token, for `key ssh-agent`.
+
+The command gets an `SshSigner` from `SshAgents`, and passes it each parsed sign request. The signer keeps one login
+open for the agent's lifetime, logs in again after a lost connection, and verifies every signature with the public key
+that it offers.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +33,9 @@ from hsmctl.token.token_opener import find_one
 
 _SSH_CURVES = ("P-256", "P-384", "P-521", "Ed25519")
 _NEEDS_NEW_LOGIN = LOST | {"CKR_DEVICE_ERROR"}
-"""CloudHSM's library answers with the latter when it has lost its HSMs."""
-_LONGEST_SILENCE = 20.0
-"""Seconds; firewalls and NAT gateways forget a connection that is silent for minutes."""
+"""The errors after which the login is lost. CloudHSM returns CKR_DEVICE_ERROR when it has lost its HSMs."""
+_MAX_IDLE_SECONDS = 20.0
+"""The longest time without a request; firewalls and NAT gateways drop connections that are idle for minutes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +43,7 @@ class OfferedKey:
     """A private key that the agent signs with."""
 
     name: str
-    """As it was typed, or its new label."""
+    """The key's name as the operator typed it, or its new label after a rename."""
     key: Key
     public_der: bytes
     public_line: str
@@ -46,7 +51,7 @@ class OfferedKey:
 
     @property
     def public_wire(self) -> bytes:
-        """Return the public key as SSH's messages have it."""
+        """The public key in SSH's wire format."""
         return base64.b64decode(self.public_line.split()[1])
 
 
@@ -91,10 +96,11 @@ class SshSigner:
             self.keys.setdefault(offered.public_wire, offered)
 
     def sign(self, request: SignRequest) -> tuple[OfferedKey, bytes]:
-        """Return the key, and the message with its signature.
+        """Sign a request, and return the key that was used and the reply message.
 
-        Raises:
-            HsmctlError: The request is refused, or the token did not sign.
+        If an open login turns out to be lost, the signature is tried once more with a new one.
+
+        Raises HsmctlError if the request is refused, or the token did not sign.
         """
         offered = self.keys.get(request.public_key)
         if offered is None:
@@ -102,18 +108,21 @@ class SshSigner:
         algorithm, digest = request.method()
         was_open = self._opened is not None
         try:
-            signature = self._signature(offered, request.data, digest)
+            signature = self._sign_and_verify(offered, request.data, digest)
         except (Unreachable, DeviceError):
             was_lost = was_open and self._opened is None
             if not was_lost:
                 raise
-            signature = self._signature(offered, request.data, digest)
+            signature = self._sign_and_verify(offered, request.data, digest)
         return self.keys[request.public_key], signature_message(algorithm, signature)
 
     def keep_alive(self) -> None:
-        """Call this often. The program on a client host logs out and ends if it hears nothing for the time limit."""
+        """Ping the token if the login has been idle for long; call this often.
+
+        hsmctl's program on a client host logs out and ends if it receives nothing within the time limit.
+        """
         silence = self._connection.clock.monotonic() - self._last_used
-        if self._opened is None or silence < min(_LONGEST_SILENCE, self._seconds / 2):
+        if self._opened is None or silence < min(_MAX_IDLE_SECONDS, self._seconds / 2):
             return
         try:
             self._open()[1].ping()
@@ -125,14 +134,14 @@ class SshSigner:
         self._opened = None
         self._login.close()
 
-    def _signature(self, offered: OfferedKey, data: bytes, digest: str) -> bytes:
+    def _sign_and_verify(self, offered: OfferedKey, data: bytes, digest: str) -> bytes:
         options = SignatureOptions(digest=digest) if digest else SignatureOptions()
         signing = options.method(offered.key)
         _, token = self._open()
         try:
             token_input = single_input(token, signing, data)
             with explained_use(token, "sign", offered.key, signing.mechanism):
-                signature = self._sign_on(token, offered, signing.mechanism, token_input)
+                signature = self._sign_following_rename(token, offered, signing.mechanism, token_input)
         except Unreachable:
             self.close()
             raise
@@ -145,7 +154,7 @@ class SshSigner:
             raise Conflict(f"cannot sign with {offered.name}", why, "if the key was replaced, start the agent again")
         return signature
 
-    def _sign_on(self, token: Token, offered: OfferedKey, mechanism: Mechanism, data: bytes) -> bytes:
+    def _sign_following_rename(self, token: Token, offered: OfferedKey, mechanism: Mechanism, data: bytes) -> bytes:
         """Sign with the key that was offered, also after a rotation has given its label to another."""
         try:
             return token.uses.use("sign", offered.key, mechanism, data).data

@@ -1,4 +1,8 @@
-"""A certificate authority (CA) whose key is on a PKCS#11 token."""
+"""A certificate authority (CA) whose key is on a PKCS#11 token, for initializing a cluster.
+
+To initialize a cluster, its owner's CA must sign the cluster's CSR. `TokenAuthority` implements the `Authority`
+protocol for that, and leaves the work to `KeyCertificates`. `replica` is the token that holds the key.
+"""
 
 from __future__ import annotations
 
@@ -25,19 +29,20 @@ class TokenAuthority:
     """The CA certificate or its chain to the root, PEM; if empty, it is read from the token."""
 
     def certificate(self) -> str:
-        """The CA certificate or its chain, PEM; a certificate on the token is read only once.
+        """Return the CA certificate or its chain as PEM; a certificate on the token is read only once.
 
-        Raises:
-            Conflict: The token does not hold the key, or not exactly one certificate for it.
-            Denied: The PIN was refused.
-            Unreachable: The token did not answer.
+        Raises Conflict if the token does not hold the key, or has no certificate for it.
+
+        Raises Denied if the PIN was refused.
+
+        Raises Unreachable if the token did not answer.
         """
         if not self.anchor:
             self.anchor = self.certificates.certificate_of_key((self.replica,), self.key, seconds=seconds_left())
         return self.anchor
 
     def check(self) -> None:
-        """Raise what `sign` would raise about the token, the key or the CA certificate."""
+        """Raise the errors that `sign` would raise about the token, the key or the CA certificate, without signing."""
         self.certificates.check_issuer((self.replica,), self.key, self.certificate(), seconds=seconds_left())
 
     def sign(self, csr: str) -> str:
@@ -52,8 +57,8 @@ class TokenAuthority:
         """
         anchor = self.certificate()
         return self.certificates.issue_for_csr(
-            (self.replica,), self.key, csr, anchor, before=self._note, seconds=seconds_left()
+            (self.replica,), self.key, csr, anchor, before=self._record_use, seconds=seconds_left()
         )
 
-    def _note(self, key: Key) -> None:
+    def _record_use(self, key: Key) -> None:
         self.journal.append("ca-sign", {"token": self.replica.name, "key": uri_of(key.identity)})

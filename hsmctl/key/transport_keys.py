@@ -1,10 +1,11 @@
-"""Transport keys: temporary keys that wrap other keys.
+"""Creates and deletes transport keys: temporary keys that wrap another key during a copy, import or export.
 
-They are written to the journal before they exist, and deleted after each copy.
+All keys of one transfer share a `TransportName`, a random label and id. It is written to the journal before the keys
+exist, and keys are deleted only by such a name, so that no other key is ever deleted. A running command *claims* its
+name with a file lock. Unclaimed keys were left by a killed process, and are deleted at the start of the next copy or
+import on their token.
 
-A transport key is found only by its random id and label from the journal, so that no other key is ever deleted. A
-command claims its transport keys while it runs. Those that nobody claims were left by a killed process; they are
-deleted at the start of the next copy or import on their token.
+The functions at the end translate wrapping mechanisms to each token's names and file formats.
 """
 
 from __future__ import annotations
@@ -30,17 +31,19 @@ from hsmctl.token.rules.transport_name import TransportName
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
 _RSA_BITS = "3072"
-_GONE = frozenset(f"CKR_{kind}_HANDLE_INVALID" for kind in ("OBJECT", "KEY", "WRAPPING_KEY", "UNWRAPPING_KEY"))
+_INVALID_HANDLE_ERRORS = frozenset(
+    f"CKR_{kind}_HANDLE_INVALID" for kind in ("OBJECT", "KEY", "WRAPPING_KEY", "UNWRAPPING_KEY")
+)
 
 
 class TransportKeys(Service):
     """Creates and deletes transport keys."""
 
     def delete_leftovers(self, replica: Replica, token: Token) -> int:
-        """Delete the transport keys that ended runs left on this token; return the number of objects."""
+        """Delete the transport keys that dead processes left on this token; return the number of objects."""
         deleted = 0
         for name in self._leftovers(replica, token):
-            with claim(self._locks, name.key_id) as abandoned:
+            with claim(self._lock_folder, name.key_id) as abandoned:
                 if not abandoned:
                     continue
                 try:
@@ -51,15 +54,15 @@ class TransportKeys(Service):
 
     @contextmanager
     def reserved(self) -> Iterator[TransportName]:
-        """A new name, whose keys no other command of this machine deletes while the context lasts."""
+        """Yield a new name, whose keys no other command of this machine deletes during the block."""
         name = TransportName.fresh()
-        with claim(self._locks, name.key_id):
+        with claim(self._lock_folder, name.key_id):
             try:
                 yield name
             except DeviceError as error:
-                if error.ckr not in _GONE:
+                if error.ckr not in _INVALID_HANDLE_ERRORS:
                     raise
-                raise _vanished("a transport key or the key itself") from error
+                raise _vanished_error("a transport key or the key itself") from error
 
     def begin(self, replica: Replica, token: Token, name: TransportName) -> None:
         """Write a reserved name to the journal, before any object has it."""
@@ -78,7 +81,7 @@ class TransportKeys(Service):
 
     @contextmanager
     def temporary(self, replica: Replica, token: Token) -> Iterator[TransportName]:
-        """A name for keys that exist only inside the context."""
+        """Yield a reserved and journaled name; all objects with that name are deleted after the block."""
         with self.reserved() as name:
             self.begin(replica, token, name)
             try:
@@ -95,7 +98,7 @@ class TransportKeys(Service):
         try:
             return {part: values[part] for part in ("modulus", "public_exponent")}
         except KeyError:
-            raise _vanished("the transport key") from None
+            raise _vanished_error("the transport key") from None
 
     def create_aes_key(self, token: Token, name: TransportName) -> Key:
         """Generate an AES key that can wrap and is extractable."""
@@ -113,7 +116,7 @@ class TransportKeys(Service):
         """Unwrap an AES key with the key pair of this name; raises Conflict if the pair is gone."""
         private = token.objects.find({"label": name.label, "id": name.key_id, "class": 3})
         if not private:
-            raise _vanished("the transport key")
+            raise _vanished_error("the transport key")
         template: dict[str, Value] = {
             "class": 4,
             "key_type": 0x1F,
@@ -128,11 +131,11 @@ class TransportKeys(Service):
         )
 
     @property
-    def _locks(self) -> Path:
+    def _lock_folder(self) -> Path:
         return self.connection.settings.state_folder / "locks"
 
     def _leftovers(self, replica: Replica, token: Token) -> list[TransportName]:
-        """The transport keys of this token and user whose deletion is not recorded."""
+        """Return the names of this token's and user's transport keys whose deletion is not in the journal."""
         # Older records have the token's permanent identity, the oldest its name in the context.
         identities = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
         names: dict[str, TransportName] = {}
@@ -144,20 +147,19 @@ class TransportKeys(Service):
                 names.pop(str(record["id"]), None)
         return list(names.values())
 
-    def _record(self, kind: str, replica: Replica, name: TransportName, **more: str) -> None:
-        self.journal.append(kind, {"on": replica.name, "id": name.key_id.hex(), **more})
+    def _record(self, kind: str, replica: Replica, name: TransportName, **fields: str) -> None:
+        self.journal.append(kind, {"on": replica.name, "id": name.key_id.hex(), **fields})
 
 
-def _vanished(which: str) -> Conflict:
+def _vanished_error(key_description: str) -> Conflict:
     why = "another program or machine deleted it while it was in use"
-    return Conflict(f"{which} no longer exists", why, "run the command again, or resume its operation")
+    return Conflict(f"{key_description} no longer exists", why, "run the command again, or resume its operation")
 
 
 def aes_key_wrap(facts: TokenFacts) -> Mechanism:
-    """AES key wrap with padding, by the token's name for it.
+    """Return the mechanism for AES key wrap with padding (RFC 5649), under the token's name for it.
 
-    Raises:
-        Conflict: The token does not support it.
+    Raises Conflict if the token does not support it.
     """
     for name in KEY_WRAPS:
         if facts.offers(name):
@@ -170,10 +172,9 @@ def aes_key_wrap(facts: TokenFacts) -> Mechanism:
 
 
 def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
-    """The same mechanism by the token's name for it: CloudHSM has names of its own.
+    """Return the mechanism under the token's name for it; CloudHSM has names of its own.
 
-    Raises:
-        Conflict: The token does not support it.
+    Raises Conflict if the token does not support it.
     """
     if mechanism.name == "AES_KEY_WRAP_PAD":
         return aes_key_wrap(facts)
@@ -199,14 +200,14 @@ def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
 
 
 def wrapped_file(mechanism: Mechanism, output: KeyOutput) -> bytes:
-    """The file content for a wrapped key: for standard GCM the IV comes first, as in CloudHSM's own mechanism."""
+    """Return the file content for a wrapped key. For standard GCM the IV is put first, as CloudHSM's own does."""
     if mechanism.name == "AES_GCM":
         return output.iv + output.data
     return output.data
 
 
 def parse_wrapped_file(mechanism: Mechanism, data: bytes) -> tuple[Mechanism, bytes]:
-    """Split such a file into the mechanism, with its IV, and the wrapped key."""
+    """Undo `wrapped_file`: return the mechanism with the file's IV, and the wrapped key."""
     if mechanism.name != "AES_GCM":
         return mechanism, data
     return replace(mechanism, iv=data[:GCM_IV_BYTES]), data[GCM_IV_BYTES:]

@@ -1,7 +1,8 @@
-"""Marks a wrapping key of a cluster as trusted, or takes the mark away. Only an admin can (user guide, trusted keys).
+"""Plans and runs `key set KEY trusted=…` on a cluster, where only an admin can change that attribute.
 
-The crypto user finds the key and checks the result. The admin only names its key-reference, because AWS does not say
-which attributes of a key an admin can read.
+A trusted key may wrap keys that have `wrap_with_trusted` (user guide, trusted keys). The crypto user finds the key and
+checks the result with cloudhsm-cli. The admin's session only names the key reference, because AWS does not say which
+attributes of a key an admin can read.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ _SYNC_CHECK = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "log
 
 @dataclass(frozen=True, kw_only=True)
 class TrustInputs(Inputs):
-    """A key, and the value that its attribute `trusted` is to have."""
+    """The inputs of the step: the key reference, and the new value of `trusted` as "true" or "false"."""
 
     reference: str
     value: str
@@ -51,9 +52,11 @@ class KeyTrust(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """Return how to run the step, which can be repeated."""
+        """The function that runs the step; an interrupted step is simply run again."""
         return {
-            KeyAction.TRUST_KEY: Runner(self._set, lambda _, __: None, uses=_uses, secrets=self.use(Admins).secrets)
+            KeyAction.TRUST_KEY: Runner(
+                self._set_trusted, lambda _, __: None, uses=_step_uses, secrets=self.use(Admins).secrets
+            )
         }
 
     def plan(
@@ -80,10 +83,10 @@ class KeyTrust(Service):
         step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
         step = replace(step, inputs={**token.inputs, **step.inputs})
         preconditions = (reaches_all, *_key_obstacles(key, report, is_trusted=is_trusted), *login_obstacles)
-        warnings = tuple(_warnings(key, is_trusted=is_trusted))
+        warnings = tuple(_trust_warnings(key, is_trusted=is_trusted))
         return changes.make_plan(f"change {key.identity}", scope, replica, (step,), preconditions, warnings)
 
-    def _set(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _set_trusted(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Set the attribute, and read it back as the crypto user.
 
         Raises:
@@ -104,19 +107,20 @@ class KeyTrust(Service):
         return {}
 
 
-def _uses(step: Step, results: StepResults) -> Uses:
-    of_admin = admin_uses(step, results)
-    of_token = token_uses(step, results)
+def _step_uses(step: Step, results: StepResults) -> Uses:
+    """Return the settings that the step depends on: those of the admin and those of the key's token."""
+    for_admin = admin_uses(step, results)
+    for_token = token_uses(step, results)
     return replace(
-        of_admin,
-        clients=(*of_admin.clients, *of_token.clients),
-        tokens=(*of_admin.tokens, *of_token.tokens),
-        settings=of_token.settings,
+        for_admin,
+        clients=(*for_admin.clients, *for_token.clients),
+        tokens=(*for_admin.tokens, *for_token.tokens),
+        settings=for_token.settings,
     )
 
 
 def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterator[Precondition]:
-    """Yield what is wrong with the key, or in doubt."""
+    """Yield failed or unknown preconditions about the key itself."""
     obstacle = Precondition(
         what=f"an admin can change {key.identity}", problem=f"cannot change {key.identity}", holds=False
     )
@@ -133,7 +137,7 @@ def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterat
         yield replace(obstacle, holds=True, unknown=True, why=why)
 
 
-def _warnings(key: Key, *, is_trusted: bool) -> Iterator[str]:
+def _trust_warnings(key: Key, *, is_trusted: bool) -> Iterator[str]:
     if not is_trusted:
         yield "after this change, it can no longer wrap keys that have wrap_with_trusted=true"
     elif "extractable" in key.attributes:

@@ -1,7 +1,8 @@
-"""Checks that an unwrapped key is the key that was wrapped.
+"""Helps `key unwrap` to make sure that the new key is the same key that was wrapped.
 
 AES key wrap without padding (RFC 3394) also unwraps a key that CloudHSM has padded by PKCS#5. The padding then becomes
-part of a longer key, and no token reports an error.
+part of a longer key, and no token reports an error. `KeyWrapping` calls `check_no_padding` first, and afterwards adds
+the size and check value that the operator can compare with the original.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.mechanism import Mechanism
 
 _WRAP_BYTES = 8
-"""What AES key wrap adds, and the most bytes of PKCS#5 padding."""
+"""The number of bytes that AES key wrap adds, which is also the maximum length of PKCS#5 padding."""
 _SURE_PADDING_BYTES = 4
-"""One key in 2^32 ends like so much padding by chance, but one in 256 like a single byte."""
+"""Padding of this length is taken as certain: one key in 2^32 ends like it by chance, one in 256 like one byte."""
 _CHECK_VALUE_BYTES = 3
-_PADDED = "if CloudHSM wrapped it with PKCS#5 padding, unwrap it on a cluster with --algorithm aes-pkcs5-pad"
+_PKCS5_HINT = "if CloudHSM wrapped it with PKCS#5 padding, unwrap it on a cluster with --algorithm aes-pkcs5-pad"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,9 +33,9 @@ class UnwrappedKey:
     """A new key that was unwrapped."""
 
     key: Key
-    """As the token lists it."""
+    """The key as the token lists it."""
     measured: Key
-    """The same, with its size and check value if they can be known."""
+    """The same key, with its size and check value added where they can be determined."""
     algorithm: str
     warnings: tuple[str, ...] = ()
 
@@ -47,19 +48,20 @@ def unpadded_bytes(mechanism: Mechanism, kind: KeyKind, wrapped: bytes) -> int |
 
 
 def check_no_padding(token: Token, unwrapping: Key, wrapped: bytes, kind: KeyKind) -> tuple[str, ...]:
-    """Refuse to unwrap a secret key without padding if it has some; return a warning if the token cannot tell.
+    """Before an unwrap without padding, check that the wrapped secret has none; warn if the token cannot tell.
 
-    Raises:
-        Conflict: The result would be no AES key, or would end in PKCS#5 padding.
+    Raises Conflict if the result would be no valid AES key, or would end in PKCS#5 padding.
     """
     length = len(wrapped) - _WRAP_BYTES
     what = "cannot unwrap the key without padding"
     if kind is KeyKind.AES and length not in AES_BYTES:
-        raise Conflict(what, f"that gives {max(0, length)} bytes, and an AES key has 16, 24 or 32", _PADDED)
+        raise Conflict(what, f"that gives {max(0, length)} bytes, and an AES key has 16, 24 or 32", _PKCS5_HINT)
     if kind is KeyKind.AES and length - _WRAP_BYTES not in AES_BYTES:
         return ()
     if not token.objects.describe().offers(PKCS5_WRAP):
-        return (f"the key has {length} bytes; a shorter original means that its padding became part of it: {_PADDED}",)
+        return (
+            f"the key has {length} bytes; a shorter original means that its padding became part of it: {_PKCS5_HINT}",
+        )
     shorter_length = _length_without_padding(token, unwrapping, wrapped, kind)
     if shorter_length and length - shorter_length >= _SURE_PADDING_BYTES:
         why = f"it has {shorter_length} bytes and PKCS#5 padding, which would become part of the key"
@@ -68,7 +70,10 @@ def check_no_padding(token: Token, unwrapping: Key, wrapped: bytes, kind: KeyKin
 
 
 def _length_without_padding(token: Token, unwrapping: Key, wrapped: bytes, kind: KeyKind) -> int:
-    """Return the key's length without PKCS#5 padding, or 0 if it has none; only an unusable session key is made."""
+    """Return the key's length without PKCS#5 padding, or 0 if it has no such padding.
+
+    The test unwraps the data into a session key that has no uses.
+    """
     options = ImportOptions(label=b"", key_id=b"", attributes=dict.fromkeys(POSSIBLE_USES[ObjectClass.SECRET], False))
     template = {"class": 4, "key_type": KEY_TYPE_NUMBERS[kind], **import_attributes(kind, ObjectClass.SECRET, options)}
     try:
@@ -81,7 +86,11 @@ def _length_without_padding(token: Token, unwrapping: Key, wrapped: bytes, kind:
 
 
 def with_size_and_check_value(token: Token, key: Key, length: int | None) -> Key:
-    """Add what SoftHSM does not list of a key that it has unwrapped; `length` is in bytes, if the file shows it."""
+    """Add the size and check value that SoftHSM does not list for an unwrapped key.
+
+    Args:
+        length: The key's length in bytes, if the wrapped data shows it.
+    """
     if not key.bits and length:
         key = replace(key, bits=8 * length)
     if key.material is None and key.key_type == "AES" and "encrypt" in key.attributes:

@@ -1,4 +1,9 @@
-"""Wraps keys with a key of the token or with a partner's public key, and unwraps them."""
+"""Wraps and unwraps secret and private keys on a token, for `key wrap` and `key unwrap`.
+
+A key is wrapped either with another key of the same token, or for a *partner*, whose RSA public key is stored on the
+token temporarily. Every wrap and unwrap is recorded in the journal first. The public methods take `replicas`, the HSMs
+or tokens to try in turn; `by` names the wrapping or unwrapping key.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +37,8 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
 _logger = logging.getLogger(__name__)
-_WRAPS = (ObjectClass.SECRET, ObjectClass.PUBLIC)
-_UNWRAPS = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+_WRAPPING_CLASSES = (ObjectClass.SECRET, ObjectClass.PUBLIC)
+_SECRET_CLASSES = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,7 +50,7 @@ class WrappedKey:
     digest: str
     """The hash of RSA-OAEP."""
     rsa_bytes: int = 0
-    """For a partner: the length of the part that their key decrypts."""
+    """For a partner: the length of the leading part that their RSA key decrypts."""
 
 
 class KeyWrapping(Service):
@@ -62,18 +67,18 @@ class KeyWrapping(Service):
         self.use(CloudHsmLimits).check(replicas, "wrap the key", lambda hsm: hsm.using(options.oaep))
         break_glass = self.connection.check_may_write()
 
-        def work(replica: Replica, token: Token) -> WrappedKey:
-            key = find_one(token, name, _UNWRAPS, replica.name)
-            wrapping = find_one(token, by, _WRAPS, replica.name)
+        def wrap_on_token(replica: Replica, token: Token) -> WrappedKey:
+            key = find_one(token, name, _SECRET_CLASSES, replica.name)
+            wrapping = find_one(token, by, _WRAPPING_CLASSES, replica.name)
             algorithm = options.algorithm_to_wrap(key, wrapping)
             mechanism = options.mechanism(algorithm)
             check_key_type(wrapping, mechanism.name.removeprefix("CLOUDHSM_"))
             fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
             self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            data = _wrapped(token, wrapping, key, mechanism)
+            data = _wrap_key(token, wrapping, key, mechanism)
             return WrappedKey(data=data, algorithm=algorithm, digest=mechanism.hash)
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, wrap_on_token)
 
     def wrap_for_partner(
         self,
@@ -85,12 +90,12 @@ class KeyWrapping(Service):
         any_hash: bool,
         seconds: float,
     ) -> WrappedKey:
-        """Wrap a key with an RSA public key, which is on the token only meanwhile.
+        """Wrap a key with a partner's RSA public key, which is stored on the token only for this call.
 
-        With `any_hash`, SoftHSM uses SHA-1, its only hash for OAEP.
+        Raises DeviceError if the token does not allow the key to be wrapped, or not with this key.
 
-        Raises:
-            DeviceError: As in `wrap`.
+        Args:
+            any_hash: The operator chose no hash, so SoftHSM may use SHA-1, its only hash for OAEP.
         """
 
         def limit(hsm: CloudHsm) -> Limit | None:
@@ -100,8 +105,8 @@ class KeyWrapping(Service):
         break_glass = self.connection.check_may_write()
         transport = self.use(TransportKeys)
 
-        def work(replica: Replica, token: Token) -> WrappedKey:
-            key = find_one(token, name, _UNWRAPS, replica.name)
+        def wrap_on_token(replica: Replica, token: Token) -> WrappedKey:
+            key = find_one(token, name, _SECRET_CLASSES, replica.name)
             facts = token.objects.describe()
             usable = options
             if any_hash and facts.is_softhsm:
@@ -115,14 +120,16 @@ class KeyWrapping(Service):
                 fields = {"on": replica.name, "key": str(key.identity), "by": f"sha256:{public_digest(partner)}"}
                 self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
                 if algorithm == "rsa-aes" and not facts.offers(mechanism.name, "wrap"):
-                    aes_key = transport.create_aes_key(token, temporary)  # the same two steps, one by one
-                    data = _wrapped(token, public, aes_key, usable.oaep)
-                    data += _wrapped(token, aes_key, key, aes_key_wrap(facts))
+                    aes_key = transport.create_aes_key(
+                        token, temporary
+                    )  # the token lacks rsa-aes, so do its two wraps separately
+                    data = _wrap_key(token, public, aes_key, usable.oaep)
+                    data += _wrap_key(token, aes_key, key, aes_key_wrap(facts))
                 else:
-                    data = _wrapped(token, public, key, mechanism)
+                    data = _wrap_key(token, public, key, mechanism)
             return WrappedKey(data=data, algorithm=algorithm, digest=usable.digest, rsa_bytes=rsa_block_size(public))
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, wrap_on_token)
 
     def unwrap(
         self,
@@ -135,12 +142,12 @@ class KeyWrapping(Service):
         *,
         seconds: float,
     ) -> UnwrappedKey:
-        """Create a key from wrapped data.
+        """Create a key of type `kind` from wrapped data, with the label, id and attributes in `wanted`.
 
-        Raises:
-            Conflict: The label or id is already in use, padding would become part of the key, or the token gives the
-                key more rights (`narrowed`).
-            DeviceError: The token cannot unwrap the data.
+        Raises Conflict if the label or id is already in use, padding would become part of the key, or the token gives
+        the key more rights than requested.
+
+        Raises DeviceError if the token cannot unwrap the data.
         """
         secret = kind in (KeyKind.AES, KeyKind.GENERIC)
         object_class = ObjectClass.SECRET if secret else ObjectClass.PRIVATE
@@ -174,9 +181,9 @@ class KeyWrapping(Service):
                     raise
                 raise missing_attributes_error(replica, kind, error) from error
 
-        def work(replica: Replica, token: Token) -> UnwrappedKey:
+        def unwrap_on_token(replica: Replica, token: Token) -> UnwrappedKey:
             check_name_is_free(self.connection, token, replica, wanted, object_class)
-            unwrapping = find_one(token, by, _UNWRAPS, replica.name)
+            unwrapping = find_one(token, by, _SECRET_CLASSES, replica.name)
             algorithm = options.algorithm_to_unwrap(content, unwrapping)
             mechanism = options.mechanism(algorithm)
             check_key_type(unwrapping, mechanism.name.removeprefix("CLOUDHSM_"))
@@ -188,15 +195,16 @@ class KeyWrapping(Service):
             measured = with_size_and_check_value(token, key, length)
             return UnwrappedKey(key=key, measured=measured, algorithm=algorithm, warnings=warnings)
 
-        return self.connection.token_opener.change(replicas, seconds, work)
+        return self.connection.token_opener.change(replicas, seconds, unwrap_on_token)
 
 
 def public_digest(partner: Imported) -> str:
-    """SHA-256 of a public key in DER, which its owner can compute with OpenSSL."""
+    """Return the SHA-256 of a public key in DER, as hex; its owner can compute the same with OpenSSL."""
     return hashlib.sha256(partner.public_key).hexdigest()
 
 
-def _wrapped(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:
+def _wrap_key(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:
+    """Have the token wrap `key` with the key `by`, and return the content for the output file."""
     _warn_about_zeros(token, key, mechanism)
     token_mechanism = by_token_name(token.objects.describe(), mechanism)
     if token_mechanism.name == "AES_GCM":
@@ -207,6 +215,7 @@ def _wrapped(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:
 
 
 def _warn_about_zeros(token: Token, key: Key, mechanism: Mechanism) -> None:
+    """Warn that SoftHSM may lengthen a secret key whose size is no multiple of 8 bytes."""
     bits = key.bits or 0
     is_odd = key.identity.object_class is ObjectClass.SECRET and bits % 64
     if is_odd and mechanism.name.startswith("AES_KEY_WRAP") and token.objects.describe().is_softhsm:

@@ -1,4 +1,9 @@
-"""`key generate`: create a key for one purpose, and check that every HSM has it."""
+"""The command `key generate`, which creates a key for one purpose and checks that every HSM has it.
+
+This file turns the options into a `KeySpec`, lets `Keys.generate` create the key, and shares it if requested. `key
+import`, `key unwrap` and `key derive` reuse its option parsers, its exit code and its lines of output. A *replica* is
+an HSM or token; *coverage* says whether every HSM of a cluster has the key.
+"""
 
 from __future__ import annotations
 
@@ -38,13 +43,14 @@ from hsmctl.token.rules.replica import Replica
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyMade:
-    """New objects, and the replicas that listed them."""
+    """The output of `key generate`: the new objects, and the HSMs or token that listed them."""
 
     keys: tuple[KeyRow, ...]
     made_on: str
+    """The HSM or token on which the key was generated."""
     seen_on: tuple[str, ...]
     missing_on: tuple[str, ...]
-    """Replicas that did not list them in time, or could not be read."""
+    """HSMs that did not list the new objects in time, or could not be read."""
     coverage: Coverage | None
     """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
     sharing: KeySharing | None = None
@@ -120,7 +126,7 @@ def generate_key(
     kind_of_key = KeyKind(kind.lower())
     requested = parse_attributes(attribute_settings)
     attributes = attributes_for(kind_of_key, parse_purpose(purpose), requested)
-    spec = _spec(kind_of_key, size, label, key_id, attributes, extractable=extractable)
+    spec = _build_key_spec(kind_of_key, size, label, key_id, attributes, extractable=extractable)
     session.connection.break_glass = break_glass
     session.connection.check_may_write()
     session.check_account(cluster)
@@ -146,7 +152,7 @@ def creation_exit_code(created: CreatedKeys) -> ExitCode:
 
 
 def suggest_after_creation(choice: TokenChoice, replica: Replica, created: CreatedKeys) -> None:
-    """Name the command that lists new objects, or that finds out why an HSM lacks them."""
+    """Suggest the next command: `sync check` if an HSM lacks the new objects, otherwise `key list`."""
     as_user = {"--crypto-user": choice.user}
     if created.late:
         choice.session.suggest(Command("sync check", cluster=replica.cluster_id))
@@ -157,7 +163,7 @@ def suggest_after_creation(choice: TokenChoice, replica: Replica, created: Creat
         choice.session.suggest(Command("key list", cluster=choice.cluster, options=options))
 
 
-def _spec(
+def _build_key_spec(
     kind: KeyKind,
     size: str | None,
     label: str,
@@ -198,7 +204,7 @@ def parse_id(text: str | None) -> bytes:
 
 
 def created_document(created: CreatedKeys) -> KeyMade:
-    """Return new objects as a document."""
+    """Convert the result of a key creation to the command's output document."""
     return KeyMade(
         keys=tuple(key_row(key, fingerprint=created.fingerprint(key)) for key in created.keys),
         made_on=created.made_on,
@@ -209,14 +215,14 @@ def created_document(created: CreatedKeys) -> KeyMade:
 
 
 def created_lines(document: KeyMade, page: Page) -> list[str]:
-    """Return new objects as text."""
+    """Return the table of the new objects, and the lines that say where they are present."""
     present = f"{Mark.REPORTED.glyph} Present on {', '.join(document.seen_on)}"
     coverage = coverage_lines(document.missing_on, document.coverage)
     return [*key_table(document.keys, page), "", present, *coverage, *sharing_lines(document.sharing)]
 
 
 def coverage_lines(missing_on: tuple[str, ...], coverage: Coverage | None) -> list[str]:
-    """Return the HSMs that did not list new objects in time, and what is known about the whole cluster."""
+    """Return lines about the HSMs that did not list new objects in time, and about the cluster as a whole."""
     lines = []
     if missing_on:
         lines.append(f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(missing_on)}")

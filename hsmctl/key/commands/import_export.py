@@ -1,4 +1,9 @@
-"""`key import|export`: move keys between files and a token."""
+"""The commands `key import` and `key export`, which move keys between files and a cluster or token.
+
+`KeyFormats` parses a file into an `Imported`, and `KeyImportExport` stores it. `KeyExport` exports only public
+material. `key unwrap` and `key cert import` reuse the import options and the output from here. `choice` is the cluster
+or token that the command line selects.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +52,7 @@ from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 _KINDS = ("auto", "aes", "generic", "ed25519", "x25519", "private", "public", "certificate")
-_REFERENCE = "reference-pem"
+_REFERENCE_PEM = "reference-pem"
 _CLUSTER_ID = re.compile("cluster-[2-7a-zA-Z]{11,16}")
 _WEB_FORMATS = ("jwk", "jwks")
 passphrase_option = click.option(
@@ -65,8 +70,9 @@ class ImportedKey:
     certificates: tuple[KeyRow, ...]
     """The key's certificate and its issuers, if the file had them."""
     source: str
-    """The content of the file."""
+    """A description of what the file held, such as the key's type."""
     seen_on: tuple[str, ...]
+    """The HSMs or token that listed the new object."""
     missing_on: tuple[str, ...]
     """HSMs of the cluster that did not list it in time, or could not be read."""
     coverage: Coverage | None
@@ -76,7 +82,7 @@ class ImportedKey:
 
 
 def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options for names and attributes of an imported key; the command gets them as `wanted`."""
+    """Add the options for an imported key's label, id and attributes, passed as `ImportOptions` in `wanted`."""
 
     @functools.wraps(function)
     def call(
@@ -200,7 +206,7 @@ def import_key(
 @click.option(
     "--format",
     "encoding",
-    type=click.Choice(["pem", "der", "jwk", "jwks", "ssh", _REFERENCE]),
+    type=click.Choice(["pem", "der", "jwk", "jwks", "ssh", _REFERENCE_PEM]),
     default="pem",
     show_default=True,
     help="File format; jwks is a JWK set, and reference-pem names a private key for NGINX and Apache.",
@@ -232,7 +238,7 @@ def export_key(
     if cluster_id := _trailing_cluster(choice, key):
         choice = replace(choice, cluster=cluster_id)
         key = key[:1]
-    if len(key) > 1 and encoding in ("der", _REFERENCE):
+    if len(key) > 1 and encoding in ("der", _REFERENCE_PEM):
         raise UsageError(f"--format {encoding}", "such a file holds one key", "export each key by itself")
     names = [choice.key_name(text) for text in key]
     for name in names:
@@ -240,18 +246,18 @@ def export_key(
     replicas = choice.single_token()
     export = session.connection.use(KeyExport)
     warnings: tuple[str, ...] = ()
-    if encoding == _REFERENCE:
-        first, data = export.reference_pem(replicas, names[0], seconds=choice.seconds)
+    if encoding == _REFERENCE_PEM:
+        first_key, data = export.reference_pem(replicas, names[0], seconds=choice.seconds)
     elif encoding in _WEB_FORMATS:
-        first, web_keys = export.web_keys(
+        first_key, web_keys = export.web_keys(
             replicas, names, kid=kid or "thumbprint", algorithm=alg or "", seconds=choice.seconds
         )
         is_set = encoding == "jwks" or len(names) > 1
         data = json.dumps({"keys": web_keys} if is_set else web_keys[0]).encode() + b"\n"
     else:
-        first, data, warnings = export.public(replicas, names, encoding, seconds=choice.seconds)
-    uri = uri_of(first.identity, fingerprint=names[0].uri.fingerprint)
-    if out and encoding == _REFERENCE:
+        first_key, data, warnings = export.public(replicas, names, encoding, seconds=choice.seconds)
+    uri = uri_of(first_key.identity, fingerprint=names[0].uri.fingerprint)
+    if out and encoding == _REFERENCE_PEM:
         written = write_file(uri, encoding, out, data, secret=True)
     else:
         written = write_or_return(uri, encoding, out, data)
@@ -259,7 +265,10 @@ def export_key(
 
 
 def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:
-    """Return the cluster of `KEY CLUSTER`. A name that another exportable key has too means that key."""
+    """Return the cluster if the arguments are `KEY CLUSTER` rather than two keys; otherwise None.
+
+    If the second word is also the name of an exportable key, it is taken to mean that key.
+    """
     if choice.cluster is not None or len(words) != 2:
         return None
     first, last = words
@@ -280,7 +289,7 @@ def _is_exportable(choice: TokenChoice, text: str) -> bool:
 
 
 def passphrase_of(session: Session, file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
-    """Return the function that reads or asks for the passphrase of a file."""
+    """Return a function that reads the passphrase of `file` from `passphrase_file`, or else prompts for it."""
     source = Source(SourceKind.PROMPT)
     if passphrase_file:
         source = Source(SourceKind.FILE, (str(passphrase_file),))
@@ -299,9 +308,12 @@ def show_imported(
     warnings: Sequence[str] = (),
     measured: Key | None = None,
 ) -> int:
-    """Check that every HSM of the cluster lists an imported key, and show the key.
+    """Wait until every HSM lists an imported key, share it if requested, show it, and return the exit code.
 
-    `measured` is the key with its size and check value, where the token does not list those.
+    Args:
+        source: A description of what was imported.
+        wanted: The import options; None for a certificate, which has no sharing or attributes to check.
+        measured: The key with its size and check value, for a token that does not list those.
     """
     replicas = choice.whole_cluster()
     created = session.connection.use(Keys).wait_for_replicas((key,), replicas, seconds=choice.seconds)
@@ -334,7 +346,7 @@ def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str
 
 
 def _warn_about_copies(session: Session, imported: Imported) -> None:
-    """Warn that an imported private key was stored outside the HSM, and of what the token cannot keep."""
+    """Print the file parser's warning, and remind the operator that the file still exposes a secret key."""
     if imported.warning:
         session.out.say(f"warning: {imported.warning}")
     if imported.object_class in (ObjectClass.PRIVATE, ObjectClass.SECRET):
@@ -354,7 +366,7 @@ def imported_lines(imported: ImportedKey, page: Page) -> list[str]:
 
 
 def imported_view(schema: str) -> View[ImportedKey]:
-    """Return the output of commands that import an object."""
+    """Return the view that prints an `ImportedKey`; `schema` names its JSON schema."""
     return View(schema=schema, document=ImportedKey, lines=imported_lines, names=lambda imported: [imported.key.uri])
 
 

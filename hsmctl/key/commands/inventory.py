@@ -1,4 +1,8 @@
-"""`key inventory`: count objects by type, or export the list to a file."""
+"""The command `key inventory`, which counts objects by type or exports all of them as CSV or CycloneDX.
+
+`AllKeyListings` lists the keys of every crypto user whose password is stored. Some users may remain unlisted, so the
+output always states its *scope*, that is, whose keys it covers.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.sync.rules.key_scope import KeyScope
 
-_CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
+_CSV_COLUMNS = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,7 +79,9 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
         key_scope=listing.scope,
         keys=tuple(key_rows(sorted(visible.keys, key=lambda key: key.identity), label)),
     )
-    view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _cbom(session, listing)})
+    view = replace(
+        INVENTORY, exports={Format.CSV: _format_csv, Format.CYCLONEDX: lambda _: _format_cyclonedx(session, listing)}
+    )
     says_scope = out is not None or session.out.format in (Format.TABLE, Format.WIDE)
     warnings = _gap_warnings(listing, says_scope=says_scope)
     warnings += uneven_key_warnings(keys_on_some_hsms(visible.keys, listing.reports), listing.replica.cluster_id)
@@ -87,12 +93,16 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
         return show()
     with output_stream(out, NEW_FILE) as stream, session.out.diverted(stream):
         code = show()
-    session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope(document)}")
+    session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope_line(document)}")
     return code
 
 
 def _gap_warnings(listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
-    """Say which keys are left out, unless the answer says so itself, and how to list those that are needed."""
+    """Return a warning about keys that are missing from the inventory, with the way to list them if known.
+
+    Args:
+        says_scope: The output already states whose keys were listed, so the warning need not repeat that.
+    """
     scope = listing.scope
     why = listing.inventory.gap
     if scope and not (why or scope.complete or listing.replica.user):
@@ -103,52 +113,53 @@ def _gap_warnings(listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Kind:
-    """Objects of one class and algorithm."""
+class _TypeCount:
+    """The number of objects, and of extractable ones, that have the class and algorithm of `example`."""
 
     example: KeyRow
     count: int
     extractable: int
 
 
-def _kinds(keys: Sequence[KeyRow]) -> list[_Kind]:
+def _count_by_type(keys: Sequence[KeyRow]) -> list[_TypeCount]:
     """Return the objects grouped by type, the most frequent first."""
     first = {(key.object_class, key.algorithm): key for key in reversed(keys)}
     counts = Counter((key.object_class, key.algorithm) for key in keys)
     extractable = Counter((key.object_class, key.algorithm) for key in keys if "extractable" in key.attributes)
-    return [_Kind(first[kind], count, extractable[kind]) for kind, count in counts.most_common()]
+    return [_TypeCount(first[kind], count, extractable[kind]) for kind, count in counts.most_common()]
 
 
-def _lines(document: KeyInventory, page: Page) -> Iterator[str]:
-    columns: tuple[Column[_Kind], ...] = (
+def _inventory_lines(document: KeyInventory, page: Page) -> Iterator[str]:
+    columns: tuple[Column[_TypeCount], ...] = (
         Column(title="TYPE", cell=lambda kind: kind.example.algorithm),
         Column(title="CLASS", cell=lambda kind: kind.example.object_class),
         Column(title="OBJECTS", cell=lambda kind: f"{kind.count:,}", right=True),
         Column(title="EXTRACTABLE", cell=_extractable_cell, right=True),
     )
-    yield from table(columns, _kinds(document.keys), wide=page.wide, width=page.width)
+    yield from table(columns, _count_by_type(document.keys), wide=page.wide, width=page.width)
     yield ""
-    yield _scope(document)
+    yield _scope_line(document)
 
 
-def _extractable_cell(kind: _Kind) -> str:
+def _extractable_cell(kind: _TypeCount) -> str:
     if kind.extractable:
         return f"{kind.extractable:,}"
     return ""
 
 
-def _scope(document: KeyInventory) -> str:
+def _scope_line(document: KeyInventory) -> str:
+    """Return the sentence that says how many objects were listed, and as which users."""
     objects = counted_of(len(document.keys), document.total, "object")
     if scope := document.key_scope:
         return f"{objects} visible to {user_names(scope.listed_by)} on {document.replica}. {scope.line}"
     return f"{objects} visible to {user_names([document.user])} on {document.replica}"
 
 
-def _csv(document: KeyInventory) -> str:
+def _format_csv(document: KeyInventory) -> str:
     """Format the inventory as CSV. A cluster with several crypto users has a last column for the owner."""
     scope = document.key_scope
     has_owners = scope is not None and len({*scope.listed_by, *scope.unlisted_users}) > 1
-    rows = [[*_CSV, "owner"] if has_owners else [*_CSV]]
+    rows = [[*_CSV_COLUMNS, "owner"] if has_owners else [*_CSV_COLUMNS]]
     for key in document.keys:
         fingerprint = (key.fingerprint or b"").hex()
         attributes = " ".join(key.attributes)
@@ -159,20 +170,21 @@ def _csv(document: KeyInventory) -> str:
     return csv_text(rows)
 
 
-def _cbom(session: Session, listing: AllKeys) -> str:
+def _format_cyclonedx(session: Session, listing: AllKeys) -> str:
+    """Format the inventory as a CycloneDX cryptographic bill of materials; this needs an optional package."""
     try:
         from hsmctl.key.io.cyclonedx import cyclonedx_document
     except ImportError as error:
         raise UsageError("cannot write CycloneDX", f"{error.name} is not installed", install_command("cbom")) from error
-    covers = listing.scope.line if listing.scope else listing.inventory.gap
+    scope_note = listing.scope.line if listing.scope else listing.inventory.gap
     now = session.connection.clock.now()
-    return cyclonedx_document(listing.replica.name, listing.inventory.keys, now, covers).decode()
+    return cyclonedx_document(listing.replica.name, listing.inventory.keys, now, scope_note).decode()
 
 
 INVENTORY: View[KeyInventory] = View(
     schema="key.inventory@1",
     document=KeyInventory,
-    lines=_lines,
+    lines=_inventory_lines,
     names=lambda document: [key.uri for key in document.keys],
     items=lambda document: document.keys,
     nothing="no objects",

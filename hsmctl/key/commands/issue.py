@@ -1,4 +1,8 @@
-"""`key issue`: the certificate for a request, signed by a CA key in a cluster or token."""
+"""The command `key issue`, which issues a certificate for a CSR with a CA key in a cluster or token.
+
+This file collects the options in a `CertificateOrder`, lets `CertificateIssuer` check and sign the request, and writes
+the certificate or its chain to a file or to standard output.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ class CertificateWritten:
     """An issued certificate."""
 
     key: str
-    """The CA's key, as it was typed."""
+    """The name of the CA's key, as the operator typed it."""
     profile: CertificateProfile
     """The first of its purposes."""
     purposes: tuple[CertificateProfile, ...]
@@ -38,6 +42,7 @@ class CertificateWritten:
     written_to: str
     """The file; empty if the certificate is in `text`."""
     text: str | None
+    """The PEM text; null if it was written to a file."""
 
 
 @verb(
@@ -144,7 +149,7 @@ def issue_certificate(
     return session.show(ISSUED, document, warnings=tuple(warnings))
 
 
-def _lines(written: CertificateWritten, _: Page) -> list[str]:
+def _issued_lines(written: CertificateWritten, _: Page) -> list[str]:
     if written.text is not None:
         return written.text.splitlines()
     facts = written.certificate
@@ -160,6 +165,9 @@ def _lines(written: CertificateWritten, _: Page) -> list[str]:
 
 
 ISSUED: View[CertificateWritten] = View(
-    schema="key.issue@1", document=CertificateWritten, lines=_lines, names=lambda written: [written.certificate.serial]
+    schema="key.issue@1",
+    document=CertificateWritten,
+    lines=_issued_lines,
+    names=lambda written: [written.certificate.serial],
 )
 verbs = (issue_certificate,)

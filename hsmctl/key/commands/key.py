@@ -1,10 +1,14 @@
-"""`key`: manage, use, copy and check keys. Each group of verbs has its own file, imported on first use."""
+"""The command group `hsmctl key`, which maps each subcommand to the module that defines it.
+
+A `Noun` is a group of commands, and a *verb* is one command in it. A module is imported only when one of its commands
+is needed, which keeps start-up fast.
+"""
 
 from __future__ import annotations
 
 from hsmctl.cli.verb import Noun
 
-_FAMILIES = {
+_VERBS_BY_MODULE = {
     "hsmctl.key.commands.list": ("list", "find", "show"),
     "hsmctl.key.commands.generate": ("generate",),
     "hsmctl.key.commands.import_export": ("import", "export"),
@@ -35,5 +39,5 @@ _FAMILIES = {
 noun = Noun(
     "key",
     "Manage, use, copy and check keys.",
-    later={verb: family for family, verbs in _FAMILIES.items() for verb in verbs},
+    later={verb: module for module, verbs in _VERBS_BY_MODULE.items() for verb in verbs},
 )

@@ -1,4 +1,10 @@
-"""The `--filter` of key commands. Owners, sharing and ages are read only if a term asks for them."""
+"""Applies the --filter option of key commands to the objects of a token.
+
+A filter has plain text terms, which are matched against a key's columns, and conditions such as `owner:`, `shared:` or
+`age:`. Owners and sharing come from the *reports* of cloudhsm-cli, and ages from stored records; both are read only if
+a term needs them. A `Doubt` stands in for data that could not be read. A key for which a needed value is unknown is
+left out with a warning.
+"""
 
 from __future__ import annotations
 
@@ -44,13 +50,17 @@ class Matches:
     """The result of a filter."""
 
     keys: Sequence[Key]
-    """In the order in which they were given."""
+    """The matching keys, in their original order."""
     warnings: tuple[str, ...]
-    """About the keys that were left out because something is unknown."""
+    """Warnings about keys that were left out because a value that the filter needs is unknown."""
 
 
 class KeyFilter:
-    """A parsed filter. An invalid one raises UsageError before anything is read."""
+    """A parsed filter. An invalid one raises UsageError before anything is read.
+
+    With `for_change`, the filter selects keys to change or delete and is stricter: every term needs a value, ids and
+    fingerprints match only if their column is named, and a key never matches because a value is missing.
+    """
 
     def __init__(self, choice: TokenChoice, query: str, *, for_change: bool) -> None:
         self._choice = choice
@@ -66,12 +76,12 @@ class KeyFilter:
 
     @property
     def owners(self) -> tuple[str, ...]:
-        """Return the names or patterns of its `owner:` terms that are not negated."""
+        """The names or patterns of the `owner:` terms that are not negated."""
         return tuple(term.value for term in self._filter.conditions if term.name == "owner" and term.wanted)
 
     @property
     def needs_reports(self) -> bool:
-        """Return whether a term is about something that only cloudhsm-cli knows."""
+        """Whether a term is about something that only cloudhsm-cli knows."""
         return any(condition.name in REPORTED for condition in self._conditions)
 
     def may_select_keys_of(self, user: str) -> bool:
@@ -82,30 +92,32 @@ class KeyFilter:
     def matches(
         self, keys: Sequence[Key], replica: Replica | None = None, reported: Reports | Doubt | None = None
     ) -> Matches:
-        """Filter all objects of a token; `replica` is the one that listed them, by default the command's first.
+        """Apply the filter to all objects of a token.
 
-        `reported` is what cloudhsm-cli has said of them, if it was asked already.
+        Raises UsageError if a term names an unknown column, or owners on a token that has none.
 
-        Raises:
-            UsageError: A term names an unknown column, or owners on a token that has none.
-            Conflict: cloudhsm-cli is needed and cannot be asked.
+        Raises Conflict if cloudhsm-cli is needed and cannot be used.
+
+        Args:
+            replica: The HSM or token that listed the objects; by default the first that the command selects.
+            reported: The reports of cloudhsm-cli, if they were already fetched.
         """
         cells = [filter_cells(key_row(key)) for key in keys]
         texts = [searchable(row_cells) for row_cells in cells]
         self._check_columns(texts)
         if self._for_change:
-            numbers = [number for number, row in enumerate(cells) if self._filter.selects(row, RANDOM_COLUMNS)]
+            indexes = [index for index, row in enumerate(cells) if self._filter.selects(row, RANDOM_COLUMNS)]
         else:
-            numbers = [number for number, text in enumerate(texts) if self._filter.keeps(text)]
-        if not numbers or not (self._conditions or self._for_change):
-            return Matches([keys[number] for number in numbers], ())
+            indexes = [index for index, text in enumerate(texts) if self._filter.keeps(text)]
+        if not indexes or not (self._conditions or self._for_change):
+            return Matches([keys[index] for index in indexes], ())
         reports = self._reports(keys, replica, reported)
         ages = self._ages(keys, replica)
         selected = []
         left_out: dict[str, list[Key]] = {}
-        for number in numbers:
-            key = keys[number]
-            unknown = unknown_conditions(self._conditions, KeyFacts((key,), reports[number], ages.get(key)))
+        for index in indexes:
+            key = keys[index]
+            unknown = unknown_conditions(self._conditions, KeyFacts((key,), reports[index], ages.get(key)))
             if unknown is None:
                 continue
             if self._for_change:
@@ -130,13 +142,14 @@ class KeyFilter:
         raise UsageError(f"unknown column in the filter {term}", why, f"to search for this text: --filter {as_text}")
 
     def _check_not_left_out_by_id(self, key: Key) -> None:
+        """Refuse the term `!HEX` if it is the id of a key that the change would still select."""
         key_id = key.identity.key_id.hex()
         if key_id and f"!{key_id}" in self._words:
             why = f"it would not leave out {key.identity}: a change matches ids only with id:"
             raise UsageError(f"--filter !{key_id}", why, f"write !id:{key_id}")
 
     def _unknown_columns(self, key: Key) -> list[str]:
-        """Return what a term would have to know to select a key that it only selects because a value is missing."""
+        """Return the name of a missing value that could exclude this key if it were known; empty if none."""
         if key.material is None and self._filter.names_column(COLUMNS.index("fingerprint")):
             return ["fingerprint"]
         for attribute in sorted(unreported_attributes(key)):
@@ -148,6 +161,7 @@ class KeyFilter:
     def _reports(
         self, keys: Sequence[Key], replica: Replica | None, reported: Reports | Doubt | None
     ) -> Sequence[ReportedKey | None]:
+        """Return cloudhsm-cli's report for each key, in order; all None if no term needs reports."""
         names = [condition.name for condition in self._conditions if condition.name in REPORTED]
         if not names:
             return [None] * len(keys)

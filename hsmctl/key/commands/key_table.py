@@ -1,4 +1,8 @@
-"""One object of a token as a row of documents and tables."""
+"""Converts the objects of a token to rows for JSON output, and prints those rows as a table.
+
+The key commands that show keys share `KeyRow` and `key_table`. `KeySharing` adds the owner, users and quorum that only
+cloudhsm-cli reports. The columns that --filter searches are defined here too.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ class KeyRow:
 
     object_class: str
     label: str
-    """As text; bytes that cannot be printed are escaped."""
+    """The label as text; bytes that cannot be printed are escaped."""
     label_bytes: bytes
     key_id: bytes
     algorithm: str
@@ -47,7 +51,7 @@ class KeySharing:
     owner: str
     shared_with: tuple[str, ...]
     shared_on_some_hsms: tuple[str, ...]
-    """Those of these users that not every HSM shares it with."""
+    """The users in `shared_with` for whom the key is shared on only some of the HSMs."""
     use_quorum: int | None
     """Approvals needed to use the key; null if that is unknown."""
     manage_quorum: int | None
@@ -67,7 +71,7 @@ class KeySharing:
 
     @property
     def cells(self) -> Mapping[str, str]:
-        """Return its texts by `SHARING_TITLES`."""
+        """The text of each table cell, by its title in `SHARING_TITLES`."""
         shared_with = ", ".join(map(self._user_text, self.shared_with)) or "nobody"
         return dict(zip(SHARING_TITLES, (self.reference, self.owner, shared_with, self._quorum_text()), strict=True))
 
@@ -88,7 +92,11 @@ SHARING_TITLES = ("reference", "owner", "shared with", "quorum")
 
 
 def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
-    """Return the rows of a token's keys; each URI matches no other key of them."""
+    """Return a row for each key, with a fingerprint in its URI where that is needed to make it unique.
+
+    Args:
+        token: The token's label for the URIs; empty to leave it out.
+    """
     fingerprints = fingerprints_for_uris(keys)
     if not fingerprints:  # the usual case, which saves a lookup for each of thousands of keys
         return [key_row(key, token) for key in keys]
@@ -128,19 +136,25 @@ def filter_cells(row: KeyRow) -> tuple[str, ...]:
 COLUMNS = ("label", "type", "class", "id", "fingerprint", "attributes")
 """Column names in a filter."""
 RANDOM_COLUMNS = (COLUMNS.index("id"), COLUMNS.index("fingerprint"))
-"""The filter of a change searches these only if it names them."""
+"""The columns with random hex, which text could match by accident. The filter of a command that changes keys searches
+them only if a term names them."""
 
 
 def key_table(
     keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None, uneven: Collection[str] = ()
 ) -> list[str]:
-    """Return the rows as a table; owners add a column, as do each part of `sharing` and the `uneven` keys, by URI."""
+    """Return the lines of a table of keys. Columns for owners, sharing and sync appear only if there is data.
+
+    Args:
+        sharing: The sharing of the keys, by URI.
+        uneven: The URIs of the keys that are not on every HSM.
+    """
     cells = {uri: key_sharing.cells for uri, key_sharing in (sharing or {}).items()}
 
-    def reported(title: str) -> Column[KeyRow]:
+    def sharing_column(title: str) -> Column[KeyRow]:
         return Column(title=title.upper(), cell=lambda row: cells.get(row.uri, {}).get(title, "–"))
 
-    sharing_columns = {title: reported(title) for title in SHARING_TITLES if cells}
+    sharing_columns = {title: sharing_column(title) for title in SHARING_TITLES if cells}
     if any(row.owner for row in keys):
         sharing_columns["owner"] = Column(title="OWNER", cell=lambda row: printable(row.owner or "–"))
     if marks := dict.fromkeys(uneven, f"{Mark.BAD.glyph} not on every HSM"):

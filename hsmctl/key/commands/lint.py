@@ -1,4 +1,9 @@
-"""`key lint`: check keys against rules."""
+"""The command `key lint`, which checks keys against the rules KY-01 and following, and formats the result.
+
+`AllKeyListings` lists the keys and `KeyLinter` judges them. This file converts the `LintResult` to the JSON document
+`KeyLint`, and that document to text or to a monitoring result. A rule is *unjudged* for a key if the data that it needs
+is unknown. A *waiver* is a setting that accepts a known violation.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +40,9 @@ from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
-_NAMED = 12
+_MAX_NAMED_KEYS = 12
 """Maximum number of keys listed for one finding; `-o wide` lists all."""
-_EXAMPLES = 3
+_MAX_EXAMPLES = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +52,7 @@ class LintRow:
     rule: str
     severity: str
     key: str
-    """Its URI."""
+    """The key's URI."""
     label: str
     owner: str | None = None
     """The crypto user that owns it; null if that is unknown."""
@@ -56,11 +61,13 @@ class LintRow:
     why: str
     """The possible consequence."""
     rule_says: str
+    """The rule as a sentence."""
     fix: str
-    """The next command."""
+    """The command or advice that fixes the violation."""
     fix_stops: str | None = None
     """What no longer works after the fix."""
     basis: str
+    """The standard or guidance on which the rule is based."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,7 +84,7 @@ class UnjudgedRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WaivedRow:
-    """Holds a finding that a waiver accepts."""
+    """A finding that a waiver accepts."""
 
     rule: str
     says: str
@@ -104,13 +111,14 @@ class RuleRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyLint:
-    """The result for one replica."""
+    """The output of `key lint` for one HSM or token."""
 
     replica: str
     user: str
     keys: int
-    """The objects that were checked."""
+    """The number of objects that were checked."""
     total: int | None
+    """The number of all objects on the token; null if it does not report that."""
     key_scope: KeyScope | None = None
     """Whose keys were checked; null for a token that is no cluster."""
     findings: tuple[LintRow, ...]
@@ -120,7 +128,11 @@ class KeyLint:
 
 
 def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
-    """Build the answer of `key lint`; `on` names the token in commands, where the context has several."""
+    """Build the output document of `key lint`.
+
+    Args:
+        on: The value of --on for the suggested commands; empty if they need none.
+    """
     uri = exact_uris(listing.inventory.keys)
     return KeyLint(
         replica=listing.replica.name,
@@ -138,14 +150,14 @@ def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
 
 
 def _unlisted_rows(listing: AllKeys, verdict: LintResult) -> Iterator[UnjudgedRow]:
-    """Yield the keys that were not listed, for each rule."""
-    keys = len(listing.inventory.unreadable)
+    """Yield a row for each rule that cannot pass because some keys could not be listed."""
+    unlisted_count = len(listing.inventory.unreadable)
     if listing.scope and listing.scope.unseen_keys:
-        keys = listing.scope.unseen_keys
+        unlisted_count = listing.scope.unseen_keys
     for result in verdict.rules:
         if result.gap:
             yield UnjudgedRow(
-                rule=result.rule.rule_id, keys=keys, why=result.gap.why, next_step=result.gap.fix, examples=()
+                rule=result.rule.rule_id, keys=unlisted_count, why=result.gap.why, next_step=result.gap.fix, examples=()
             )
 
 
@@ -179,37 +191,42 @@ def _unjudged_row(unjudged: Unjudged, uri: Callable[[Key], str]) -> UnjudgedRow:
         keys=len(unjudged.keys),
         why=unjudged.doubt.why,
         next_step=unjudged.doubt.fix,
-        examples=tuple(uri(key) for key in unjudged.keys[:_EXAMPLES]),
+        examples=tuple(uri(key) for key in unjudged.keys[:_MAX_EXAMPLES]),
     )
 
 
-def _outcome(judged: RuleResult, verdict: LintResult) -> str:
-    if judged.beyond:
+def _rule_outcome(result: RuleResult, verdict: LintResult) -> str:
+    if result.beyond:
         return "not-applicable"
-    if judged.broken:
+    if result.broken:
         return "broken"
-    if judged.unjudged or judged.gap:
+    if result.unjudged or result.gap:
         return "unjudged"
-    if any(group.rule_id == judged.rule.rule_id for group in verdict.waived):
+    if any(group.rule_id == result.rule.rule_id for group in verdict.waived):
         return "waived"
     return "kept"
 
 
-def _rule_row(judged: RuleResult, verdict: LintResult) -> RuleRow:
+def _rule_row(result: RuleResult, verdict: LintResult) -> RuleRow:
     return RuleRow(
-        rule=judged.rule.rule_id,
-        severity=judged.rule.severity,
-        says=judged.rule.says,
-        outcome=_outcome(judged, verdict),
-        keys=judged.keys,
-        findings=judged.broken,
-        unjudged=judged.unjudged,
-        why_not=judged.beyond or None,
+        rule=result.rule.rule_id,
+        severity=result.rule.severity,
+        says=result.rule.says,
+        outcome=_rule_outcome(result, verdict),
+        keys=result.keys,
+        findings=result.broken,
+        unjudged=result.unjudged,
+        why_not=result.beyond or None,
     )
 
 
 def _lint_lines(document: KeyLint, page: Page, *, names_rules: bool = False) -> Iterator[str]:
-    """Yield the result. The reasons of rules, and those that passed, are shown if it is wide or `names_rules`."""
+    """Yield the result as text.
+
+    Args:
+        names_rules: The operator chose rules with --rule. As with `-o wide`, the reasons for rules and the names of
+            passed rules are then shown.
+    """
     explains = page.wide or names_rules
     for rule in document.rules:
         broken = [row for row in document.findings if row.rule == rule.rule]
@@ -237,7 +254,7 @@ def _lint_lines(document: KeyLint, page: Page, *, names_rules: bool = False) -> 
     for rule in document.rules:
         if rule.why_not:
             yield from wrapped("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
-    yield from wrapped(_mark(document).glyph, _summary(document).split(), page.width, 2)
+    yield from wrapped(_summary_mark(document).glyph, _summary(document).split(), page.width, 2)
     if document.key_scope and not unlisted and (explains or not document.key_scope.complete):
         yield from wrapped(" ", document.key_scope.line.split(), page.width, 2)
 
@@ -255,7 +272,7 @@ def _violation_lines(
         yield from wrapped(" ", _violation_words(saw, owner, rows, page), page.width, 2)
     if explains:
         yield from wrapped("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
-    for step in dict.fromkeys(_shared_step(rule, owner, rows) for (_, owner), rows in rows_by_violation.items()):
+    for step in dict.fromkeys(_common_fix(rule, owner, rows) for (_, owner), rows in rows_by_violation.items()):
         yield from _step_lines(step)
     for stops in dict.fromkeys(row.fix_stops for row in broken):
         if stops:
@@ -266,7 +283,7 @@ def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: 
     """Return the keys with one violation, as words between which a line may break."""
     names = [row.label or row.key for row in rows]
     if not page.wide:
-        names = [brief(name) for name in names[:_NAMED]]
+        names = [brief(name) for name in names[:_MAX_NAMED_KEYS]]
     of_owner = f" of {owner}" if owner else ""
     if len(rows) == 1:
         return [names[0] + of_owner, *violation.split()]
@@ -291,7 +308,7 @@ def _step_lines(steps: str) -> Iterator[str]:
     yield line
 
 
-def _shared_step(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
+def _common_fix(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
     """Return the next step that these keys share, or the rule's own with KEY as a placeholder."""
     steps = {row.fix for row in rows}
     if len(steps) == 1:
@@ -299,7 +316,7 @@ def _shared_step(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
     return change_commands(RULES[rule.rule].fix, lambda command: command.changed(options={"--crypto-user": owner}))
 
 
-def _mark(document: KeyLint) -> Mark:
+def _summary_mark(document: KeyLint) -> Mark:
     if document.findings:
         return Severity(document.findings[0].severity).mark  # the most severe is first
     if document.unjudged:
@@ -330,7 +347,7 @@ def _summary(document: KeyLint) -> str:
     return summary
 
 
-def _lint_check(document: KeyLint) -> Check:
+def _monitoring_result(document: KeyLint) -> Check:
     """Convert the result for monitoring. It is UNKNOWN if a rule is unjudged and no finding is medium or high."""
     cases = [
         Case(
@@ -369,7 +386,7 @@ LINT: View[KeyLint] = View(
     lines=_lint_lines,
     names=lambda document: [row.key for row in document.findings],
     items=lambda document: (*document.findings, *document.unjudged),
-    check=_lint_check,
+    check=_monitoring_result,
 )
 
 
@@ -432,7 +449,7 @@ def lint_keys(
     On a cluster it checks the keys of every crypto user whose password is stored, or only those of --crypto-user.
     Exit code 1 if a finding is high; otherwise 6 if a rule could not be checked.
     """
-    wanted = LintOptions(
+    lint_options = LintOptions(
         rules=rules or tuple(RULES), allow=allow, few=share_limit, guarded=guarded, periods=parse_periods(ages)
     )
     try:
@@ -443,32 +460,32 @@ def lint_keys(
         raise
     choice.note_answer(listing.replica)
     with ended_after(choice.seconds):
-        verdict = session.connection.use(KeyLinter).judge(listing, replicas, wanted)
+        verdict = session.connection.use(KeyLinter).judge(listing, replicas, lint_options)
     context = session.connection.context
     token_count = len(context.tokens)
     if context.conveniences.hsms_are_tokens:
         token_count += 1
-    on = ""
+    token_option = ""
     if token_count > 1 and not listing.replica.cluster_id:
-        on = listing.replica.name
+        token_option = listing.replica.name
     view = replace(LINT, lines=partial(_lint_lines, names_rules=bool(rules)))
     return session.show(
-        view, lint_document(listing, verdict, on), code=_exit_code(verdict), warnings=verdict.waiver_warnings
+        view, lint_document(listing, verdict, token_option), code=_exit_code(verdict), warnings=verdict.waiver_warnings
     )
 
 
 def _end_if_parked(session: Session, choice: TokenChoice) -> None:
-    """Say so if the keys could not be listed because their cluster is parked."""
+    """End the command with an explanation if the cluster is parked, that is, has no HSMs on purpose."""
     if choice.name or (session.connection.context.tokens and not choice.cluster):
         return
-    with suppress(HsmctlError):  # the error of the listing says more
+    with suppress(HsmctlError):  # the listing's own error is then more useful
         session.end_if_parked(session, session.connection.account.only(choice.cluster))
 
 
 def _exit_code(verdict: LintResult) -> ExitCode:
     if any(finding.rule.severity is Severity.HIGH for finding in verdict.findings):
         return ExitCode.NO
-    if verdict.unjudged or any(judged.gap for judged in verdict.rules):
+    if verdict.unjudged or any(result.gap for result in verdict.rules):
         return ExitCode.PARTIAL
     return ExitCode.OK
 

@@ -1,4 +1,10 @@
-"""`key list`, `key find`, `key show`: the keys that one user sees, or those of all users."""
+"""The commands `key list`, `key find` and `key show`.
+
+A PKCS#11 login sees only one crypto user's keys, and on a cluster only those of the one HSM that answers. These
+commands therefore also say what a list may lack: its *scope* tells whose keys were listed, and warnings name keys that
+are not on every HSM. Owners, sharing and quorums come from the *reports* of cloudhsm-cli, or are a `Doubt` if it cannot
+be used. `choice` is the cluster or token that the command line selects, and a *replica* is one HSM or token.
+"""
 
 from __future__ import annotations
 
@@ -64,14 +70,14 @@ class KeyList:
     user: str
     taken_at: datetime
     total: int | None
-    """All token objects, regardless of their owner; null if the token does not report their number."""
+    """The number of all token objects, whoever owns them; null if the token does not report it."""
     keys: tuple[KeyRow, ...]
     seen: int
-    """Objects that were listed, before filter and limit."""
+    """The number of objects that were listed, before filter and limit."""
     unreadable: int = 0
-    """Further objects that the library found and refused to read."""
+    """The number of further objects that the library found but refused to read."""
     sharing: Mapping[str, KeySharing] | None = None
-    """By the keys' URIs; null if it was not asked for, is unknown, or the token is not a cluster."""
+    """The sharing of each key, by URI; null if it was not requested, is unknown, or the token is no cluster."""
     sharing_unknown: str | None = None
     """Why cloudhsm-cli could not be asked."""
     all_users: bool = False
@@ -82,8 +88,8 @@ class KeyList:
     """The URIs of the keys that an HSM lacks; null unless cloudhsm-cli has answered."""
 
 
-class _Listed(NamedTuple):
-    """The keys before filter and limit."""
+class _UnfilteredListing(NamedTuple):
+    """The keys as they were read, before filter and limit, with what is known to be missing."""
 
     replica: Replica
     inventory: Inventory
@@ -93,17 +99,17 @@ class _Listed(NamedTuple):
     gap: str = ""
     """A warning about keys that were asked for and are missing."""
     has_failed: bool = False
-    """Whether a failure has caused that."""
+    """Whether the gap was caused by a failure, such as a refused login."""
     count_warnings: tuple[str, ...] = ()
-    """What AWS's counts say about keys that the answering HSM may lack."""
+    """Warnings that, by AWS's key counts, the answering HSM may lack keys."""
 
 
-class _Answer(NamedTuple):
-    """A list, and what is unknown about it."""
+class _ListResult(NamedTuple):
+    """The document to show, with its warnings and whether part of the listing failed."""
 
     document: KeyList
     warnings: tuple[str, ...]
-    """About keys of which it is unknown whether they match."""
+    """Warnings about keys that are missing from the list, or that the filter could not judge."""
     has_failed: bool
 
 
@@ -118,12 +124,13 @@ class KeyShown:
     other_half: str | None = None
     """The URI of the other key of its pair."""
     joined_by: JoinedBy | None = None
+    """How the two keys of the pair were matched."""
     sharing: KeySharing | None = None
     """Null if it is unknown, or the token is not a cluster."""
     sharing_unknown: str | None = None
-    """Why it is unknown."""
+    """Why the sharing is unknown."""
     problems: tuple[str, ...] = ()
-    """What sync checks have found about keys with its label, and nothing has closed; else what cloudhsm-cli says."""
+    """Open findings of sync checks about keys with this label; if none, the problems that cloudhsm-cli reports."""
 
 
 @verb(
@@ -182,7 +189,9 @@ def list_keys(
     choice = TokenChoice(session=session, cluster=cluster, name=on, client=only_host, user=crypto_user)
     with choice.token_named():
         try:
-            document, warnings, has_failed = _list(choice, terms, sort, limit, sharing=sharing, all_users=all_users)
+            document, warnings, has_failed = _build_list(
+                choice, terms, sort, limit, sharing=sharing, all_users=all_users
+            )
         except TimedOut as error:
             return _show_first_pages(choice, error, terms, sort, limit)
     if not terms and limit is None and document.replica.startswith(ID_PREFIX):
@@ -193,7 +202,7 @@ def list_keys(
         view = replace(LIST, nothing="no key is known to match the filter" if terms else "no key was listed")
         code = ExitCode.PARTIAL
     elif document.seen:
-        view = replace(LIST, nothing=_no_match(document, terms))
+        view = replace(LIST, nothing=_no_match_message(document, terms))
     return _show_list(choice, view, document, warnings, code)
 
 
@@ -206,7 +215,7 @@ def find_keys(_session: Session, choice: TokenChoice, terms: tuple[str, ...], *,
 
     `key list --filter` also searches, and can sort and limit the result.
     """
-    document, warnings, _ = _list(choice, " ".join(terms), "label", None, sharing=False, all_users=all_users)
+    document, warnings, _ = _build_list(choice, " ".join(terms), "label", None, sharing=False, all_users=all_users)
     if warnings and not document.keys:
         view = replace(FOUND, nothing="no key is known to match")
         return _show_list(choice, view, document, warnings, ExitCode.PARTIAL)
@@ -214,10 +223,9 @@ def find_keys(_session: Session, choice: TokenChoice, terms: tuple[str, ...], *,
 
 
 def _show_first_pages(choice: TokenChoice, error: TimedOut, query: str, sort: str, limit: int | None) -> int:
-    """Show the keys that a listing had read when it timed out; a filter needs the whole list.
+    """Show the keys that were read before a listing timed out.
 
-    Raises:
-        TimedOut: the `error`, if there is nothing to show.
+    Raises `error` again if no key was read, or if there is a filter, which needs the whole list.
     """
     from hsmctl.key.keys_so_far import keys_so_far  # slow to import, and rarely needed
 
@@ -242,7 +250,7 @@ def _show_first_pages(choice: TokenChoice, error: TimedOut, query: str, sort: st
 def _show_list(
     choice: TokenChoice, view: View[KeyList], document: KeyList, warnings: tuple[str, ...], code: int
 ) -> int:
-    """Write the list, and say on standard error what it leaves out, unless the list or a warning does."""
+    """Print the list, and note on standard error whose keys it lacks, unless the output already says so."""
     session = choice.session
     code = session.show(view, document, warnings=warnings, code=code)
     scope = document.key_scope
@@ -273,22 +281,25 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 
     It also shows what sync checks have found about the key, even if the HSM that answers lacks it.
     """
-    typed = KeyName.parse(key)
+    parsed_name = KeyName.parse(key)
     try:
         name = choice.key_name(key)
         with session.connection.use(Keys).one_console(choice.replicas(name.uri)):
-            replica, matched, document = _find_shown(choice, name)
+            replica, matched, document = _describe_key(choice, name)
     except Conflict as error:
-        replicas = choice.replicas(typed.uri)
-        if replicas and (problems := _problems(session, replicas[0], typed.uri.label or b"", typed.reference)):
+        replicas = choice.replicas(parsed_name.uri)
+        if replicas and (
+            problems := _open_problems(session, replicas[0], parsed_name.uri.label or b"", parsed_name.reference)
+        ):
             check = Command("sync check", cluster=replicas[0].known_cluster_id)
             raise Conflict(str(error), "; ".join(problems), "do not create it again; see " + check) from error
         raise
-    problems = _problems(session, replica, matched.identity.label) or document.problems
+    problems = _open_problems(session, replica, matched.identity.label) or document.problems
     return session.show(SHOWN, replace(document, problems=problems))
 
 
-def _problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
+def _open_problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
+    """Return the open findings of earlier sync checks about the key with this label or key reference."""
     return _recall_or_warn(session, lambda problems: problems.sentences(replica.known_cluster_id, label, reference))
 
 
@@ -301,17 +312,21 @@ def _recall_or_warn(session: Session, read: Callable[[KeyProblems], tuple[str, .
         return ()
 
 
-def _find_shown(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, KeyShown]:
-    def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
+def _describe_key(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, KeyShown]:
+    """Find the named key, and return the replica that answered, the key, and the output of `key show`."""
+
+    def describe_on_token(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
         search = KeySearch.on(token)
-        matched = _key_or_pair(search, name, replica.name)
+        matched = _find_key_or_pair(search, name, replica.name)
         row = key_row(matched, choice.label(replica), name.uri.fingerprint)
         document = KeyShown(replica=replica.name, key=row, values=token.objects.values(matched))
-        return replica, matched, _with_other_half(document, matched, search)
+        return replica, matched, _add_other_half(document, matched, search)
 
     replicas = choice.replicas(name.uri)
     try:
-        replica, matched, document = choice.session.connection.token_opener.look(replicas, choice.seconds, look)
+        replica, matched, document = choice.session.connection.token_opener.look(
+            replicas, choice.seconds, describe_on_token
+        )
     except NoLibrary:
         return replicas[0], *_describe_through_cli(choice, replicas[0], name)
     choice.note_answer(replica)
@@ -322,18 +337,18 @@ def _find_shown(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, KeySh
             (report,) = choice.session.connection.use(ClusterKeys).reports(replica, [matched], choice.seconds)
         except HsmctlError as error:
             return replica, matched, replace(document, sharing_unknown=f"{error.what}: {error.why}")
-        document = _with_report(document, report)
+        document = _add_report(document, report)
     return replica, matched, document
 
 
-def _with_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
+def _add_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
     if report is None:
         return replace(document, sharing_unknown="cloudhsm-cli lists no key or several keys that match it")
     problems = ("not on every HSM, as cloudhsm-cli reports",) if report.is_on_some_hsms else ()
     return replace(document, sharing=KeySharing.of(report), problems=problems)
 
 
-def _key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
+def _find_key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
     """Return the one object that a name matches; the private key if it matches just one pair and its certificates."""
     named = search.find_named([name])
     groups = group_pairs(key for key in named if key.identity.object_class is not ObjectClass.CERTIFICATE)
@@ -348,14 +363,15 @@ def _describe_through_cli(choice: TokenChoice, replica: Replica, name: KeyName) 
 
     with choice.session.connection.use(ClusterKeys).source(replica, choice.seconds) as source:
         search = KeySearch(source)
-        matched = _key_or_pair(search, name, replica.name)
+        matched = _find_key_or_pair(search, name, replica.name)
         report = source.report_of(matched)
         row = key_row(matched, "", name.uri.fingerprint)
-        document = _with_report(KeyShown(replica=replica.name, key=row, values=public_values(report)), report)
-        return matched, _with_other_half(document, matched, search)
+        document = _add_report(KeyShown(replica=replica.name, key=row, values=public_values(report)), report)
+        return matched, _add_other_half(document, matched, search)
 
 
-def _with_other_half(document: KeyShown, key: Key, search: KeySearch) -> KeyShown:
+def _add_other_half(document: KeyShown, key: Key, search: KeySearch) -> KeyShown:
+    """Add the URI of the pair's other key to the document, if there is exactly one such key."""
     if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
         return document
     search.find_related([key])
@@ -367,8 +383,14 @@ def _with_other_half(document: KeyShown, key: Key, search: KeySearch) -> KeyShow
     return document
 
 
-def _with_reports(answer: _Answer, listed: _Listed, rows: Sequence[tuple[Key, KeyRow]], *, sharing: bool) -> _Answer:
-    """Add which of the shown keys an HSM lacks, and their `sharing`; `rows` are those before filter and limit."""
+def _add_sync_and_sharing(
+    answer: _ListResult, listed: _UnfilteredListing, rows: Sequence[tuple[Key, KeyRow]], *, sharing: bool
+) -> _ListResult:
+    """Add to the result which of its keys are not on every HSM and, with `sharing`, their owners and users.
+
+    Args:
+        rows: All keys with their rows, before filter and limit.
+    """
     document = answer.document
     reports = listed.reports
     sharing = sharing and bool(document.keys)
@@ -380,23 +402,26 @@ def _with_reports(answer: _Answer, listed: _Listed, rows: Sequence[tuple[Key, Ke
 
     shown_uris = {row.uri for row in document.keys}
     uris = {key: row.uri for key, row in rows if row.uri in shown_uris}
-    uneven = keys_on_some_hsms(tuple(uris), reports)
-    document = replace(document, not_on_every_hsm=tuple(uri for key, uri in uris.items() if key in uneven))
+    not_on_every_hsm = keys_on_some_hsms(tuple(uris), reports)
+    document = replace(document, not_on_every_hsm=tuple(uri for key, uri in uris.items() if key in not_on_every_hsm))
     if sharing:
         uri_counts = Counter(row.uri for _, row in rows)  # two owners can have the same key under the same name
         matches = {uri: only_match(key, reports) for key, uri in uris.items() if uri_counts[uri] == 1}
         document = replace(document, sharing={uri: KeySharing.of(report) for uri, report in matches.items() if report})
-    warnings = answer.warnings + uneven_key_warnings(uneven, listed.replica.cluster_id)
+    warnings = answer.warnings + uneven_key_warnings(not_on_every_hsm, listed.replica.cluster_id)
     return answer._replace(document=document, warnings=warnings)
 
 
-def _no_match(document: KeyList, terms: str) -> str:
+def _no_match_message(document: KeyList, terms: str) -> str:
     return (
         f"none of the {counted(document.seen, 'object')} on {document.replica} matches the filter {shell_word(terms)}"
     )
 
 
-def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool, all_users: bool) -> _Answer:
+def _build_list(
+    choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool, all_users: bool
+) -> _ListResult:
+    """List the keys, sort and filter them, and collect the warnings; shared by `key list` and `key find`."""
     if all_users and choice.user:
         raise UsageError(
             "--all-users with --crypto-user", "one lists all users, the other only one", "give one of them"
@@ -412,7 +437,7 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
     with choice.session.connection.use(Keys).one_console(choice.replicas()):
         listed = _keys_of_all_users(choice, key_filter) if all_users else _keys_of_one_user(choice)
         if needs_reports and listed.replica.cluster_id and listed.reports is None:
-            listed = _ask_cli(choice, listed)
+            listed = _add_cli_reports(choice, listed)
     replica = listed.replica
     inventory = listed.inventory
     choice.note_answer(replica)
@@ -439,12 +464,15 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
         all_users=all_users,
         key_scope=listed.scope,
     )
-    answer = _Answer(document, warnings, listed.has_failed)
-    return _with_reports(answer, listed, tuple(zip(keys, rows, strict=True)), sharing=sharing)
+    answer = _ListResult(document, warnings, listed.has_failed)
+    return _add_sync_and_sharing(answer, listed, tuple(zip(keys, rows, strict=True)), sharing=sharing)
 
 
-def _ask_cli(choice: TokenChoice, listed: _Listed) -> _Listed:
-    """Add the reports of cloudhsm-cli, and the keys that the answering HSM lacks, unless that HSM was asked for."""
+def _add_cli_reports(choice: TokenChoice, listed: _UnfilteredListing) -> _UnfilteredListing:
+    """Add the reports of cloudhsm-cli to the listing.
+
+    Keys that the answering HSM lacks are added too, unless the operator asked for that HSM with --on.
+    """
     from hsmctl.key.cluster_keys import ClusterKeys  # slow to import; a plain list does not need it
 
     try:
@@ -460,8 +488,11 @@ def _ask_cli(choice: TokenChoice, listed: _Listed) -> _Listed:
     return listed._replace(inventory=inventory, count_warnings=())
 
 
-def _missing_key_warnings(session: Session, listed: _Listed) -> tuple[str, ...]:
-    """Warn of keys that a check found missing: a library lists only one HSM, which may lack them."""
+def _missing_key_warnings(session: Session, listed: _UnfilteredListing) -> tuple[str, ...]:
+    """Warn about keys that a sync check found on only some HSMs and that this listing lacks.
+
+    The PKCS#11 library lists the keys of only one HSM.
+    """
     cluster_id = listed.replica.known_cluster_id
     users = listed.scope.listed_by if listed.scope else (listed.inventory.user,)
     labels = _recall_or_warn(session, lambda problems: problems.left_out(cluster_id, users, listed.inventory.keys))
@@ -471,7 +502,7 @@ def _missing_key_warnings(session: Session, listed: _Listed) -> tuple[str, ...]:
     return (f"the list lacks {printable(some(labels))}, which a sync check did not find on every HSM; see " + check,)
 
 
-def _keys_of_one_user(choice: TokenChoice) -> _Listed:
+def _keys_of_one_user(choice: TokenChoice) -> _UnfilteredListing:
     """List one user's keys. AWS's counts, and on a client host the other users' names, are read at the same time."""
     connection = choice.session.connection
     replicas = choice.replicas()
@@ -479,7 +510,7 @@ def _keys_of_one_user(choice: TokenChoice) -> _Listed:
     if replicas and replicas[0].is_implied:
         from hsmctl.key.key_owners import KeyOwners  # slow to import, and a token of this machine does not need it
 
-        connection.login(replicas[0])  # a prompt comes before the other thread can write
+        connection.login(replicas[0])  # prompt for the password before the other thread can print
         read_users = connection.use(KeyOwners).users_ahead(replicas[0].cluster_id)
     read_counts = None
     if replicas and replicas[0].cluster_id and (replicas[0].is_implied or names_aws(connection.context)):
@@ -493,7 +524,9 @@ def _keys_of_one_user(choice: TokenChoice) -> _Listed:
     scope = None
     if listing.replica.cluster_id:
         scope = token_scope(inventory, _other_users(choice, listing.replica, read_users() if read_users else None))
-    listed = _Listed(listing.replica, inventory, scope, gap=inventory.gap, has_failed=bool(inventory.unreadable))
+    listed = _UnfilteredListing(
+        listing.replica, inventory, scope, gap=inventory.gap, has_failed=bool(inventory.unreadable)
+    )
     if listing.reports is not None:
         return listed._replace(reports=reports_of(listing.reports))
     if read_counts and listing.replica.cluster_id == replicas[0].cluster_id:
@@ -502,6 +535,7 @@ def _keys_of_one_user(choice: TokenChoice) -> _Listed:
 
 
 def _other_users(choice: TokenChoice, replica: Replica, users: Sequence[str] | None) -> Sequence[UnlistedUser] | None:
+    """Describe the other crypto users as not listed; None if their names are unknown."""
     if users is None:
         return None
     from hsmctl.sync.key_listing import KeyListings  # slow to import, and a token of this machine does not need it
@@ -513,8 +547,8 @@ def _other_users(choice: TokenChoice, replica: Replica, users: Sequence[str] | N
     return listing.unlisted
 
 
-def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Listed:
-    """List as every user. One who was not listed is a gap only if the filter needs that user's keys."""
+def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _UnfilteredListing:
+    """List the keys of all users. An unlisted user counts as a gap only if the filter needs that user's keys."""
     from hsmctl.key.all_keys import AllKeyListings  # slow to import, and a plain list does not need it
 
     listings = choice.session.connection.use(AllKeyListings)
@@ -522,9 +556,9 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Li
     if all_keys.token_failure:
         _say_listed_by_cli(choice, all_keys.token_failure)
     scope = all_keys.scope
-    listed = _Listed(all_keys.replica, all_keys.inventory, scope, all_keys.reports)
+    listed = _UnfilteredListing(all_keys.replica, all_keys.inventory, scope, all_keys.reports)
     if scope and scope.unlisted and key_filter:
-        scope = replace(scope, unlisted=tuple(_as_filter_needs(other, key_filter) for other in scope.unlisted))
+        scope = replace(scope, unlisted=tuple(_accept_if_filtered_out(other, key_filter) for other in scope.unlisted))
     gap = replace(all_keys, scope=scope).gap
     if gap is None:
         return listed
@@ -534,13 +568,13 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Li
     return listed._replace(gap=joined("; ", gap), has_failed=has_failed)
 
 
-def _as_filter_needs(other: UnlistedUser, key_filter: KeyFilter) -> UnlistedUser:
+def _accept_if_filtered_out(unlisted: UnlistedUser, key_filter: KeyFilter) -> UnlistedUser:
     """Mark an unlisted user as accepted if the filter rules out its keys, and as needed if it asks for them."""
-    if not key_filter.may_select_keys_of(other.user):
-        return replace(other, accepted=True)
+    if not key_filter.may_select_keys_of(unlisted.user):
+        return replace(unlisted, accepted=True)
     if key_filter.owners:
-        return replace(other, accepted=False)
-    return other
+        return replace(unlisted, accepted=False)
+    return unlisted
 
 
 def _say_listed_by_cli(choice: TokenChoice, why: str) -> None:
@@ -583,17 +617,17 @@ def _shown_lines(document: KeyShown, page: Page) -> list[str]:
     pairs += (("problem", f"{Mark.BAD.glyph} {problem}") for problem in document.problems)
     width = None if page.wide else 64
     return details(
-        [*pairs, *((name.replace("_", " "), _short(value, width)) for name, value in document.values.items())]
+        [*pairs, *((name.replace("_", " "), _shortened_hex(value, width)) for name, value in document.values.items())]
     )
 
 
-def _short(value: bytes, width: int | None) -> str:
+def _shortened_hex(value: bytes, width: int | None) -> str:
     if width is None:
         return value.hex()
     return shortened(value.hex(), width)
 
 
-def _names(keys: Sequence[KeyRow]) -> list[str]:
+def _labels(keys: Sequence[KeyRow]) -> list[str]:
     return [row.label for row in keys]
 
 
@@ -601,7 +635,7 @@ LIST: View[KeyList] = View(
     schema="key.list@1",
     document=KeyList,
     lines=_list_lines,
-    names=lambda document: _names(document.keys),
+    names=lambda document: _labels(document.keys),
     items=lambda document: document.keys,
     nothing="no keys are visible to this user",
 )
@@ -609,7 +643,7 @@ FOUND: View[KeyList] = View(
     schema="key.find@1",
     document=KeyList,
     lines=_list_lines,
-    names=lambda document: _names(document.keys),
+    names=lambda document: _labels(document.keys),
     items=lambda document: document.keys,
     nothing="no matching keys",
 )

@@ -1,4 +1,9 @@
-"""`login`: PINs that an HSM refused, and that hsmctl does not try again until they are reset."""
+"""The commands `login status` and `login reset`, which show and clear hsmctl's failed-login guard.
+
+An HSM locks a user after five wrong passwords (PINs, in PKCS#11's terms). hsmctl therefore records a refused PIN and
+does not try it again until the operator resets the record. `RefusedLogins` reads and clears the records, on this
+machine and in a team's shared state.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,8 @@ class LoginRow:
     realm: str
     """Where the user exists: the cluster's id, or the token's name."""
     refused_by: str
-    """The HSM or token; `team` and the source of the password for an entry of the shared state."""
+    """The HSM or token that refused the PIN. For a record from the shared state, this is `team` and the source of the
+    password."""
     refused_at: datetime
 
 
@@ -36,7 +42,7 @@ class LoginRow:
 def status(session: Session) -> int:
     """List the users whose login failed; hsmctl does not retry their passwords."""
     refused = session.local_state.use(RefusedLogins).refused(session.stored)
-    return session.show_local(STATUS, _rows([login for login in refused if not login.is_outdated]))
+    return session.show_local(STATUS, _login_rows([login for login in refused if not login.is_outdated]))
 
 
 @verb("reset", "hsmctl login reset", "hsmctl login reset ops_cu")
@@ -46,7 +52,7 @@ def reset(session: Session, user: str | None) -> int:
 
     Five wrong PINs lock the user on the HSMs. With shared state, the guard is cleared for the whole team.
     """
-    cleared = _rows(session.local_state.use(RefusedLogins).reset(session.stored, user))
+    cleared = _login_rows(session.local_state.use(RefusedLogins).reset(session.stored, user))
     code = session.show_local(RESET, cleared)
     for cluster_or_token in dict.fromkeys(row.realm for row in cleared):
         if is_id(cluster_or_token):
@@ -59,8 +65,8 @@ def reset(session: Session, user: str | None) -> int:
 noun = Noun("login", "Show and clear hsmctl's failed-login guard.", status, reset)
 
 
-def _rows(logins: Sequence[RefusedLogin]) -> tuple[LoginRow, ...]:
-    """The refused logins, without anything derived from a PIN."""
+def _login_rows(logins: Sequence[RefusedLogin]) -> tuple[LoginRow, ...]:
+    """Convert refused logins to rows, leaving out everything that is derived from a PIN."""
     return tuple(
         LoginRow(user=login.user, realm=login.cluster_or_token, refused_by=login.replica, refused_at=login.at)
         for login in logins

@@ -1,4 +1,8 @@
-"""`key sign|verify|mac`: signatures and MACs of a file or of standard input."""
+"""The commands `key sign`, `key verify` and `key mac`, for a file or standard input.
+
+This file collects the options in a `SignatureOptions`, streams the input to `KeySignatures`, and prints or writes the
+result. With --bundle, the file that a key's quorum approvers sign, `ApprovedSignatures` signs instead.
+"""
 
 from __future__ import annotations
 
@@ -56,10 +60,11 @@ class SignatureChecked:
     """Whether a signature is valid."""
 
     key: str
-    """As it was typed."""
+    """The name of the key, as the operator typed it."""
     fits: bool
+    """Whether the signature is valid."""
     why: str | None
-    """Why it is not valid."""
+    """Why the signature is not valid; null if it is."""
 
 
 def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -163,13 +168,13 @@ def verify_file(
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
     seconds = time_for(file, choice.seconds)
-    raw = read_all(signature, "signature", choice.seconds)
+    signature_bytes = read_all(signature, "signature", choice.seconds)
     why = session.connection.use(KeySignatures).why_invalid(
-        replicas, name, read_parts(file, seconds), raw, options, seconds=seconds
+        replicas, name, read_parts(file, seconds), signature_bytes, options, seconds=seconds
     )
-    checked = SignatureChecked(key=key, fits=why is None, why=why)
-    code = ExitCode.OK if checked.fits else ExitCode.NO
-    return session.show(CHECKED, checked, code=code)
+    result = SignatureChecked(key=key, fits=why is None, why=why)
+    code = ExitCode.OK if result.fits else ExitCode.NO
+    return session.show(CHECKED, result, code=code)
 
 
 def _sign(
@@ -181,6 +186,7 @@ def _sign(
     options: SignatureOptions,
     bundle: str = "",
 ) -> int:
+    """Compute a signature or MAC of `file`, write or print it, and return the exit code."""
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
     seconds = time_for(file, choice.seconds)
@@ -220,13 +226,13 @@ def _signed_lines(signed: SignatureMade, _: Page) -> Iterator[str]:
         yield base64.b64encode(signed.signature).decode()
 
 
-def _checked_lines(checked: SignatureChecked, _: Page) -> Iterator[str]:
-    if checked.fits:
-        yield f"{Mark.PROVED.glyph} the signature is valid: {clipped(checked.key)}"
+def _checked_lines(result: SignatureChecked, _: Page) -> Iterator[str]:
+    if result.fits:
+        yield f"{Mark.PROVED.glyph} the signature is valid: {clipped(result.key)}"
     else:
-        yield f"{Mark.BAD.glyph} the signature is not valid: {clipped(checked.key)}"
-    if checked.why:
-        yield f"  {checked.why}"
+        yield f"{Mark.BAD.glyph} the signature is not valid: {clipped(result.key)}"
+    if result.why:
+        yield f"  {result.why}"
 
 
 SIGNED: View[SignatureMade] = View(

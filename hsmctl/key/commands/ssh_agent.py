@@ -1,4 +1,8 @@
-"""`key ssh-agent`: lets ssh, ssh-keygen and git on this machine sign with keys in a cluster or token."""
+"""The command `key ssh-agent`, which lets ssh, ssh-keygen and git sign with keys in a cluster or token.
+
+This file runs the agent's main loop. It joins the Unix socket (`AgentSocket`) to the open token (`SshSigner`), starts
+the operator's command with SSH_AUTH_SOCK set, and passes termination signals on to that command.
+"""
 
 from __future__ import annotations
 
@@ -29,19 +33,19 @@ from hsmctl.key.ssh_agent import SshAgents, SshSigner
 _POLL_SECONDS = 0.05
 _ENDING_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
-"""A terminal sends these to the command too, which decides whether it ends."""
-_KILLED = 128
-"""A shell reports a program that a signal ended by this number plus the signal's."""
+"""The terminal also sends these to the child command, which decides whether to end; the agent ignores them."""
+_SIGNAL_EXIT_BASE = 128
+"""A shell's exit code for a program that a signal ended is this number plus the signal's number."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentStarted:
-    """An SSH agent that serves."""
+    """The output of an agent that was started without a command."""
 
     socket: str
     """The value for SSH_AUTH_SOCK."""
     public_keys: tuple[str, ...]
-    """As in authorized_keys, each with the key's name as its comment."""
+    """The offered keys in the format of authorized_keys, each with the key's name as its comment."""
 
 
 @verb(
@@ -72,40 +76,43 @@ def ssh_agent(
     received: list[int] = []
     with (
         agents.opened(choice.single_token(), names, seconds=choice.seconds) as signer,
-        _signals_handled(_ENDING_SIGNALS, received.append),
+        _handle_signals(_ENDING_SIGNALS, received.append),
     ):
-        answer = partial(_answer, session, choice, signer)
-        with agent_socket(session.environ, answer, partial(_report, session)) as server:
+        answer = partial(_answer_request, session, choice, signer)
+        with agent_socket(session.environ, answer, partial(_print_error, session)) as server:
             serve = partial(_serve, session, server, signer, lifetime)
             if not command:
                 _announce(session, server.path, signer)
                 serve(lambda: bool(received))
                 return ExitCode.OK
-            with _signals_handled(_TERMINAL_SIGNALS, lambda _: None):
-                child = _start(command, session.environ, server.path)
+            with _handle_signals(_TERMINAL_SIGNALS, lambda _: None):
+                child = _start_command(command, session.environ, server.path)
                 serve(partial(_has_ended, child, received))
-    with _signals_handled(_ENDING_SIGNALS, child.send_signal), _signals_handled(_TERMINAL_SIGNALS, lambda _: None):
+    with _handle_signals(_ENDING_SIGNALS, child.send_signal), _handle_signals(_TERMINAL_SIGNALS, lambda _: None):
         code = child.wait()
-    return code if code >= 0 else _KILLED - code
+    return code if code >= 0 else _SIGNAL_EXIT_BASE - code
 
 
 def _serve(
     session: Session, server: AgentSocket, signer: SshSigner, lifetime: float | None, has_ended: Callable[[], bool]
 ) -> None:
-    """Answer requests until the end. The lifetime also passes while this machine sleeps."""
+    """Answer requests until `has_ended` returns True or `lifetime` seconds have passed.
+
+    The wall clock is used, so the lifetime also passes while this machine sleeps.
+    """
     clock = session.connection.clock
     began = clock.now()
-    longest = math.inf if lifetime is None else lifetime
+    max_seconds = math.inf if lifetime is None else lifetime
     while not has_ended():
-        if (clock.now() - began).total_seconds() >= longest:
+        if (clock.now() - began).total_seconds() >= max_seconds:
             session.out.say("The time of --for is over; the keys are no longer offered")
             return
         server.serve(_POLL_SECONDS)
         signer.keep_alive()
 
 
-def _answer(session: Session, choice: TokenChoice, signer: SshSigner, message: bytes) -> bytes:
-    """The answer to a client's message; whatever fails, the agent goes on serving."""
+def _answer_request(session: Session, choice: TokenChoice, signer: SshSigner, message: bytes) -> bytes:
+    """Return the reply to an SSH client's message. An error is printed and answered with FAILURE."""
     try:
         request = parse_request(message)
         if isinstance(request, ListRequest):
@@ -116,11 +123,11 @@ def _answer(session: Session, choice: TokenChoice, signer: SshSigner, message: b
             session.out.say(f"{instant(session.connection.clock.now())} Signed {request.subject()} with {offered.name}")
             return signature
     except HsmctlError as error:
-        _report(session, error)
+        _print_error(session, error)
     return FAILURE
 
 
-def _report(session: Session, error: HsmctlError) -> None:
+def _print_error(session: Session, error: HsmctlError) -> None:
     session.out.error(error, error.exit_code, lab=session.names_lab)
 
 
@@ -132,7 +139,7 @@ def _announce(session: Session, socket: Path, signer: SshSigner) -> None:
     session.out.say(f"Offering {names}. Set the variable in another shell; press Ctrl-C here to stop.")
 
 
-def _start(command: Sequence[str], environ: Mapping[str, str], socket: Path) -> subprocess.Popen[bytes]:
+def _start_command(command: Sequence[str], environ: Mapping[str, str], socket: Path) -> subprocess.Popen[bytes]:
     variables = {**environ, "SSH_AUTH_SOCK": str(socket)}
     variables.pop("SSH_AGENT_PID", None)  # it names another agent
     try:
@@ -149,8 +156,11 @@ def _has_ended(child: subprocess.Popen[bytes], received: list[int]) -> bool:
 
 
 @contextmanager
-def _signals_handled(numbers: Sequence[int], handle: Callable[[int], None]) -> Iterator[None]:
-    """Handle these signals, but not one that is ignored, as SIGHUP is under nohup."""
+def _handle_signals(numbers: Sequence[int], handle: Callable[[int], None]) -> Iterator[None]:
+    """Call `handle` for these signals inside the block.
+
+    An ignored signal, such as SIGHUP under nohup, stays ignored.
+    """
     before = {number: signal.getsignal(number) for number in numbers}
     try:
         for number in numbers:

@@ -1,4 +1,9 @@
-"""`token`: the tokens of a context, their mechanisms, and which of those work."""
+"""The commands `token list`, `token show` and `token doctor`.
+
+They describe the PKCS#11 tokens of the current context, hsmctl's named set of settings. `token doctor` also tries
+mechanisms with temporary session keys, because a token may list a mechanism that does not work. A *replica* is one HSM
+or token, and `TokenFacts` is its description of itself.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ class TokenRow:
 
     name: str
     uri: str | None
-    """RFC 7512."""
+    """The token's PKCS#11 URI (RFC 7512)."""
     label: str | None
     serial: str | None
     manufacturer: str | None
@@ -56,23 +61,23 @@ class TriedRow:
     """The kind of key it was tried on."""
     works: bool
     ended: str
-    """`ok`, `wrong`, or the return value's name."""
+    """The outcome: `ok`, `wrong` for an incorrect result, or the name of the PKCS#11 error."""
     named: bool
     """Whether the token lists this mechanism."""
     means: str | None
     """Explanation of the return value."""
     expected: bool
-    """Whether the refusal is no fault: CloudHSM lists Ed25519 also in FIPS mode, where it has none."""
+    """Whether the failure is expected: CloudHSM lists Ed25519 in FIPS mode too, but does not support it there."""
 
     @property
     def is_broken(self) -> bool:
-        """Whether it should work and does not."""
+        """Whether the token lists the mechanism, but it fails unexpectedly."""
         return self.named and not self.works and not self.expected
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenDoctor:
-    """Which mechanisms work."""
+    """The output of `token doctor`: the mechanisms that were tried on the token `name`."""
 
     name: str
     tried: tuple[TriedRow, ...]
@@ -89,7 +94,10 @@ def list_tokens(session: Session, choice: TokenChoice) -> int:
             session.connection.login(replica)
     end = clock.monotonic() + choice.seconds
     last = len(replicas) - 1
-    rows = tuple(_row(session, replica, time_share(end, clock, last - index)) for index, replica in enumerate(replicas))
+    rows = tuple(
+        _read_token_row(session, replica, time_share(end, clock, last - index))
+        for index, replica in enumerate(replicas)
+    )
     failed = any(row.error for row in rows)
     code = ExitCode.PARTIAL if failed else ExitCode.OK
     return session.show(TOKENS, rows, code=code)
@@ -100,12 +108,12 @@ def list_tokens(session: Session, choice: TokenChoice) -> int:
 def show_token(session: Session, choice: TokenChoice) -> int:
     """Show a cluster or token and its mechanisms."""
 
-    def look(replica: Replica, token: Token) -> TokenShown:
+    def describe(replica: Replica, token: Token) -> TokenShown:
         facts = token.objects.describe(only_to_show=True)
         choice.note_answer(replica)
-        return TokenShown(name=replica.name, uri=_uri(replica, facts), facts=facts)
+        return TokenShown(name=replica.name, uri=_token_uri(replica, facts), facts=facts)
 
-    return session.show(SHOWN, session.connection.token_opener.look(choice.replicas(), choice.seconds, look))
+    return session.show(SHOWN, session.connection.token_opener.look(choice.replicas(), choice.seconds, describe))
 
 
 @verb("doctor", "hsmctl token doctor", "hsmctl token doctor --on alpha -o json")
@@ -116,12 +124,12 @@ def examine_token(session: Session, choice: TokenChoice) -> int:
     Exit code 1 if a listed mechanism does not work.
     """
 
-    def look(replica: Replica, token: Token) -> TokenDoctor:
+    def try_mechanisms(replica: Replica, token: Token) -> TokenDoctor:
         facts = token.objects.describe()
         check_session_keys(facts, f"cannot test {replica.name}")
         return TokenDoctor(name=replica.name, tried=tuple(_tried_row(facts, tried) for tried in token.objects.probe()))
 
-    document = session.connection.token_opener.change(choice.single_token(), choice.seconds, look)
+    document = session.connection.token_opener.change(choice.single_token(), choice.seconds, try_mechanisms)
     broken = any(row.is_broken for row in document.tried)
     code = ExitCode.NO if broken else ExitCode.OK
     return session.show(EXAMINED, document, code=code)
@@ -130,7 +138,7 @@ def examine_token(session: Session, choice: TokenChoice) -> int:
 noun = Noun("token", "Show and test PKCS#11 tokens.", list_tokens, show_token, examine_token)
 
 
-def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
+def _read_token_row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     """Describe a token, or report the error. A refused login stops the list: other tokens may use the same PIN."""
     try:
         opener = session.connection.token_opener
@@ -140,11 +148,11 @@ def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     except HsmctlError as error:
         if replica.is_implied and error.hint:
             session.out.advise(error.hint)
-        nothing = dict.fromkeys(("uri", "label", "serial", "manufacturer", "model", "firmware", "mechanisms"))
-        return TokenRow(name=replica.name, error=str(error), **nothing)
+        empty_fields = dict.fromkeys(("uri", "label", "serial", "manufacturer", "model", "firmware", "mechanisms"))
+        return TokenRow(name=replica.name, error=str(error), **empty_fields)
     return TokenRow(
         name=replica.name,
-        uri=_uri(replica, facts),
+        uri=_token_uri(replica, facts),
         label=facts.label,
         serial=facts.serial,
         manufacturer=facts.manufacturer,
@@ -155,7 +163,7 @@ def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     )
 
 
-def _uri(replica: Replica, facts: TokenFacts) -> str:
+def _token_uri(replica: Replica, facts: TokenFacts) -> str:
     if replica.is_implied:  # every cluster's token has the same label
         return f"pkcs11:token={replica.cluster_id}"
     parts = (facts.label, facts.serial, facts.manufacturer, facts.model)
@@ -211,7 +219,7 @@ def _sizes_cell(mechanism: MechanismInfo) -> str:
 
 def _doctor_lines(document: TokenDoctor, page: Page) -> Iterator[str]:
     columns: tuple[Column[TriedRow], ...] = (
-        Column(title="", cell=lambda row: _mark(row).glyph),
+        Column(title="", cell=lambda row: _result_mark(row).glyph),
         Column(title="MECHANISM", cell=lambda row: row.mechanism),
         Column(title="KEY", cell=lambda row: row.key),
         Column(title="LISTED", cell=_listed_cell),
@@ -219,9 +227,9 @@ def _doctor_lines(document: TokenDoctor, page: Page) -> Iterator[str]:
         Column(title="MEANING", cell=lambda row: row.means or "", wide=True),
     )
     yield from table(columns, document.tried, wide=page.wide, width=page.width)
-    works = sum(row.works for row in document.tried)
+    passed = sum(row.works for row in document.tried)
     yield ""
-    yield f"{works} of {len(document.tried)} mechanisms work on {document.name}; tested with temporary session keys"
+    yield f"{passed} of {len(document.tried)} mechanisms work on {document.name}; tested with temporary session keys"
 
 
 def _listed_cell(row: TriedRow) -> str:
@@ -232,7 +240,7 @@ def _result_cell(row: TriedRow) -> str:
     return "only in NON_FIPS mode" if row.expected else row.ended
 
 
-def _mark(row: TriedRow) -> Mark:
+def _result_mark(row: TriedRow) -> Mark:
     if row.works:
         return Mark.PROVED
     return Mark.BAD if row.is_broken else Mark.UNPROVEN

@@ -1,4 +1,10 @@
-"""The options that select a token for key commands."""
+"""Decides which cluster, HSM or token a key command works on, from --cluster, --on, --client and --crypto-user.
+
+`with_token_options` adds the options to a command and passes them as a `TokenChoice`. The command asks that for
+*replicas*, the HSMs or tokens to try in turn, and gives them to a service. An *entry* is a token that is configured in
+the context's settings. An *implied* token has no entry: it is a cluster reached through a client host. The context
+managers of `TokenChoice` add explanations to the command's errors.
+"""
 
 from __future__ import annotations
 
@@ -43,25 +49,30 @@ break_glass_option = click.option(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenChoice:
-    """The options that select a cluster, HSM or token."""
+    """The cluster, HSM or token that the command line selects, and the keys that it names."""
 
     session: Session
     cluster: str | None
     name: str | None
+    """The value of --on: a cluster, HSM or token, by name or URI. None if it was not given."""
     names: list[KeyName] = field(default_factory=list, compare=False)
-    """The keys that the command has named."""
+    """The key names that `key_name` has parsed, kept for error messages."""
     needs_token: bool = True
     """False for a command that cloudhsm-cli can do alone."""
     user: str = ""
-    """The crypto user who logs in instead of the token's or the cluster's."""
+    """The crypto user who logs in instead of the configured one; empty for the configured one."""
     client: str | None = None
     """The only client host that may be used."""
     used: list[Replica] = field(default_factory=list, compare=False)
-    """The tokens that hsmctl chose for the command; the last one counts."""
+    """The tokens that hsmctl chose because the operator named none. The last one is reported to the operator."""
 
     @property
     def seconds(self) -> float:
-        """Return what is left of the time limit; at least a sixth, for the steps after one that used it up."""
+        """The time left for the command, in seconds.
+
+        It never falls below a sixth of the typed or the default limit, whichever is shorter, so that later steps can
+        run after one has used up the time.
+        """
         return max(min(current_limit().seconds, OVERALL_SECONDS) / 6, seconds_left())
 
     def key_name(self, text: str) -> KeyName:
@@ -76,7 +87,7 @@ class TokenChoice:
 
     @contextmanager
     def quorum_explained(self) -> Iterator[None]:
-        """If the library refuses something and a named key has a quorum, say so."""
+        """If the PKCS#11 library refuses a call in the block, add to the error that a named key has a quorum."""
         try:
             yield
         except DeviceError as error:
@@ -96,10 +107,11 @@ class TokenChoice:
         except NoSuchKey as error:
             explained = Conflict(error.what, error.why, error.hint)
             with suppress(HsmctlError):
-                explained = self._with_owners(error) or explained
+                explained = self._error_naming_owners(error) or explained
             raise explained from error
 
-    def _with_owners(self, error: NoSuchKey) -> Conflict | None:
+    def _error_naming_owners(self, error: NoSuchKey) -> Conflict | None:
+        """Search other users' keys, and return a more helpful error than `error`; None if there is nothing to add."""
         connection = self.session.connection
         replicas = self.replicas(error.name.uri)
         if not replicas or not replicas[0].cluster_id or not connection.host_names(replicas[0].cluster_id):
@@ -125,15 +137,17 @@ class TokenChoice:
     def advice_to_act_as(self, users: Sequence[str]) -> str:
         """Return how to repeat the command as one of these crypto users; of several, the operator must choose."""
         user = users[0] if len(users) == 1 else Blank("USER")
-        typed = self.session.typed_command
-        if typed is None or self.session.hand_over:
+        typed_command = self.session.typed_command
+        if typed_command is None or self.session.hand_over:
             return f"add --crypto-user {printable(user)}"
         options: dict[str, OptionValue] = {"--crypto-user": user, "--owner": False}
-        return "to act as that user: " + Command(typed.verb, cluster=SAME_CLUSTER, options=options, repeats=True)
+        return "to act as that user: " + Command(
+            typed_command.verb, cluster=SAME_CLUSTER, options=options, repeats=True
+        )
 
     @contextmanager
     def hints_completed(self) -> Iterator[None]:
-        """Name the key in the commands that an error advises."""
+        """Replace the placeholder KEY in the hint of an error from the block, if the command names one key."""
         try:
             yield
         except HsmctlError as error:
@@ -143,7 +157,7 @@ class TokenChoice:
 
     @contextmanager
     def token_named(self) -> Iterator[None]:
-        """Afterwards, say on standard error which cluster or token was used, unless the command line tells it."""
+        """After the block, print on standard error which cluster or token was used, if hsmctl chose it."""
         yield
         context = self.session.connection.context
         if not self.used or self.used[-1].is_single_hsm or self.session.hand_over:
@@ -160,7 +174,7 @@ class TokenChoice:
         self.session.out.say(line)
 
     def note_answer(self, replica: Replica) -> None:
-        """Note which of several tokens has answered."""
+        """Record which token has answered, for `report_used_token`."""
         if self.used:
             self.used.append(replica)
 
@@ -175,15 +189,15 @@ class TokenChoice:
             return self
         if self.name is None:
             return replace(self, name=str(uri))
-        chosen = token_name(context, self.name)
-        entry = next((entry for entry in context.tokens if entry.name == chosen), None)
-        if entry and _matches(uri, entry):
+        selected_name = token_name(context, self.name)
+        entry = next((entry for entry in context.tokens if entry.name == selected_name), None)
+        if entry and _uri_matches_entry(uri, entry):
             return self
         labels_differ = entry and entry.label and uri.token
-        if labels_differ or _entries(context, uri):
+        if labels_differ or _matching_entries(context, uri):
             raise UsageError(
                 "cannot choose a cluster or token",
-                f"{uri} is not on {chosen}",
+                f"{uri} is not on {selected_name}",
                 "name keys of one cluster or token only",
             )
         return self
@@ -194,19 +208,21 @@ class TokenChoice:
         Raises:
             Conflict: The named token does not exist.
         """
-        wanted = self.name
+        selected_name = self.name
         if uri:
-            wanted = self.of(uri).name
-        if wanted and wanted.startswith(SCHEME) and self._means_any_cluster(Uri.parse(wanted)):
-            wanted = None
-        if wanted is not None:
-            return as_crypto_user(self._on_client(self._find_replicas(wanted)), self.user)
-        replicas = self._on_client(self._through_cli() or key_replicas(self.session, self.cluster, self.user))
+            selected_name = self.of(uri).name
+        if selected_name and selected_name.startswith(SCHEME) and self._means_any_cluster(Uri.parse(selected_name)):
+            selected_name = None
+        if selected_name is not None:
+            return as_crypto_user(self._limit_to_client(self._find_replicas(selected_name)), self.user)
+        replicas = self._limit_to_client(
+            self._cli_only_replicas() or key_replicas(self.session, self.cluster, self.user)
+        )
         if self.cluster is None and not self.used:
             self.used.extend(replicas[:1])
         return as_crypto_user(replicas, self.user)
 
-    def _on_client(self, replicas: tuple[Replica, ...]) -> tuple[Replica, ...]:
+    def _limit_to_client(self, replicas: tuple[Replica, ...]) -> tuple[Replica, ...]:
         """Narrow the replicas to the host of --client."""
         if self.client is None or not replicas:
             return replicas
@@ -216,17 +232,21 @@ class TokenChoice:
         return on_host
 
     def _means_any_cluster(self, uri: Uri) -> bool:
-        """Return whether a URI has only the label of every cluster's token, and the command works on a cluster."""
+        """Return whether a URI selects nothing, because it has only the label that all clusters' tokens share."""
         context = self.session.connection.context
-        if context.conveniences.hsms_are_tokens or (context.tokens and not self.cluster) or _entries(context, uri):
+        if (
+            context.conveniences.hsms_are_tokens
+            or (context.tokens and not self.cluster)
+            or _matching_entries(context, uri)
+        ):
             return False
         return uri.token == _CLUSTER_LABEL and uri.serial is None and uri.slot_id is None
 
-    def _find_replicas(self, wanted: str) -> tuple[Replica, ...]:
+    def _find_replicas(self, name_or_uri: str) -> tuple[Replica, ...]:
         """Return the token, HSM or cluster of this name or URI."""
         session = self.session
         context = session.connection.context
-        name = token_name(context, wanted)
+        name = token_name(context, name_or_uri)
         if context.conveniences.hsms_are_tokens and "=" not in name:
             # A lab's context may have tokens in addition to its HSMs; both can be named.
             return session.replicas(self.cluster, [name])
@@ -247,8 +267,12 @@ class TokenChoice:
             return key_replicas(session, name, self.user)
         return named(key_replicas(session, self.cluster, self.user), [name])
 
-    def _through_cli(self) -> tuple[Replica, ...]:
-        """Choose for a command that needs no token: the cluster itself, unless the user of an entry logs in."""
+    def _cli_only_replicas(self) -> tuple[Replica, ...]:
+        """Return the cluster as reached through cloudhsm-cli alone, for a command that needs no PKCS#11 token.
+
+        The result is empty if the command needs a token, if the user of a token entry is to log in, or if no crypto
+        user is known.
+        """
         connection = self.session.connection
         context = connection.context
         has_entry = bool(context.tokens)
@@ -263,7 +287,11 @@ class TokenChoice:
         return (Replica.through_cli(cluster.cluster_id, user),)
 
     def all(self) -> tuple[Replica, ...]:
-        """Return `replicas`; without a selection also a lab's entries, or without entries each cluster's token."""
+        """Return the tokens that `token list` shows.
+
+        These are normally `replicas()`. If nothing is selected, a lab's token entries are added, and a context without
+        entries gives the implied token of each cluster.
+        """
         connection = self.session.connection
         context = connection.context
         if self.name is None and context.conveniences.hsms_are_tokens and context.tokens:
@@ -280,24 +308,22 @@ class TokenChoice:
     def whole_cluster(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Return `single_token` and then the cluster's other HSMs, for changes that every HSM must show.
 
-        Raises:
-            UsageError: As in `single_token`.
+        Raises UsageError if the context has several unrelated tokens and none was selected.
         """
-        first = self.single_token(uri)
+        selected = self.single_token(uri)
         # Only the HSMs of one cluster hold the same keys; the tokens of a context are unrelated.
-        if self.name is None or self.client or not first[0].cluster_id or first[0].is_implied:
-            return first
-        cluster_id = first[0].cluster_id
+        if self.name is None or self.client or not selected[0].cluster_id or selected[0].is_implied:
+            return selected
+        cluster_id = selected[0].cluster_id
         cluster = cluster_id if self.session.connection.context.conveniences.hsms_are_tokens else self.cluster
-        of_cluster = [replica for replica in self.session.replicas(cluster) if replica.cluster_id == cluster_id]
-        others = [replica for replica in as_crypto_user(of_cluster, self.user) if replica not in first]
-        return (*first, *others)
+        cluster_replicas = [replica for replica in self.session.replicas(cluster) if replica.cluster_id == cluster_id]
+        others = [replica for replica in as_crypto_user(cluster_replicas, self.user) if replica not in selected]
+        return (*selected, *others)
 
     def single_token(self, uri: Uri | None = None) -> tuple[Replica, ...]:
-        """Return the replicas on which to change or use a key; of several unrelated tokens one must be selected.
+        """Return the replicas on which to change or use a key; all belong to one cluster or token.
 
-        Raises:
-            UsageError: No token was selected.
+        Raises UsageError if the context has several unrelated tokens and none was selected.
         """
         replicas = self.replicas(uri)
         if len({replica.cluster_id or replica.name for replica in replicas}) > 1:
@@ -327,7 +353,7 @@ def token_name(context: Context, text: str) -> str:
             "the URI has no token attribute",
             "pkcs11:token=LABEL, or a name from: " + Command("token list", cluster=SAME_CLUSTER),
         )
-    entries = _entries(context, uri)
+    entries = _matching_entries(context, uri)
     if len({entry.cluster or entry.name for entry in entries}) > 1:
         raise UsageError(
             "cannot choose a cluster or token",
@@ -343,11 +369,11 @@ def token_name(context: Context, text: str) -> str:
     raise Conflict(f"unknown token {uri}", f"the context has {labels}", Command("token list", cluster=SAME_CLUSTER))
 
 
-def _entries(context: Context, uri: Uri) -> list[TokenEntry]:
-    return [entry for entry in context.tokens if _matches(uri, entry)]
+def _matching_entries(context: Context, uri: Uri) -> list[TokenEntry]:
+    return [entry for entry in context.tokens if _uri_matches_entry(uri, entry)]
 
 
-def _matches(uri: Uri, entry: TokenEntry) -> bool:
+def _uri_matches_entry(uri: Uri, entry: TokenEntry) -> bool:
     """Return whether a URI matches a token of the context, in all attributes that both have."""
     label = (uri.token or b"").decode(errors="surrogateescape")
     serial = (uri.serial or b"").decode(errors="surrogateescape")

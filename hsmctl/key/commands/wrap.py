@@ -1,4 +1,8 @@
-"""`key wrap|unwrap`: move secret and private keys, encrypted with another key."""
+"""The commands `key wrap` and `key unwrap`, which export and import keys that are encrypted with another key.
+
+`KeyWrapping` does the work on the token. This file has the options, reads and writes the files, and prints how a
+*partner*, the holder of the RSA public key given with --to, can unwrap the result.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ from hsmctl.key.wrapping import KeyWrapping, WrappedKey, public_digest
 from hsmctl.token.rules.key import KeyKind, MaterialKind
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
-_UNWRAPPED = ("aes", "generic", "rsa", "ec")
+_UNWRAP_KINDS = ("aes", "generic", "rsa", "ec")
 
 
 def _wrap_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -146,12 +150,12 @@ def _wrap_for_partner(choice: TokenChoice, key: str, file: str, options: WrapOpt
     written = write_file(key, wrapped.algorithm, out, wrapped.data, secret=True)
     code = session.show(WRAPPED, written, warnings=tuple(warnings))
     session.out.say(f"note: wrapped for the {partner.says} key with SHA-256 {public_digest(partner)}")
-    session.out.say(f"note: {_how_to_unwrap(wrapped, options, out)}")
+    session.out.say(f"note: {_unwrap_instructions(wrapped, options, out)}")
     return code
 
 
-def _how_to_unwrap(wrapped: WrappedKey, options: WrapOptions, file: Path) -> str:
-    """What to tell the partner."""
+def _unwrap_instructions(wrapped: WrappedKey, options: WrapOptions, file: Path) -> str:
+    """Return the note that tells the partner how to unwrap the file."""
     if wrapped.algorithm == "rsa-aes":
         return (
             f"the first {wrapped.rsa_bytes} bytes are an AES-256 key under RSA-OAEP with {wrapped.digest}, the rest is "
@@ -162,8 +166,8 @@ def _how_to_unwrap(wrapped: WrappedKey, options: WrapOptions, file: Path) -> str
         settings.append(f"rsa_mgf1_md:{options.mgf}")
     if options.label:
         settings.append(f"rsa_oaep_label:{options.label.hex()}")
-    words = " ".join(f"-pkeyopt {setting}" for setting in settings)
-    return f"the partner runs: openssl pkeyutl -decrypt -inkey PRIVATE_KEY -in {shell_word(file)} {words} -out key.bin"
+    flags = " ".join(f"-pkeyopt {setting}" for setting in settings)
+    return f"the partner runs: openssl pkeyutl -decrypt -inkey PRIVATE_KEY -in {shell_word(file)} {flags} -out key.bin"
 
 
 @verb(
@@ -174,7 +178,7 @@ def _how_to_unwrap(wrapped: WrappedKey, options: WrapOptions, file: Path) -> str
 )
 @click.argument("file", type=_FILE)
 @click.option("--by", type=Completed("key"), required=True, metavar="KEY", help="Unwrapping key.")
-@click.option("--kind", type=click.Choice(_UNWRAPPED), required=True, help="Type of the wrapped key.")
+@click.option("--kind", type=click.Choice(_UNWRAP_KINDS), required=True, help="Type of the wrapped key.")
 @click.option("--iv", cls=Rare, metavar="HEX", default="", help="IV of aes-gcm, if the file does not begin with it.")
 @_wrap_options
 @with_import_options
@@ -213,7 +217,7 @@ def unwrap_key(
 
 
 def _unwrapped_lines(imported: ImportedKey, page: Page) -> list[str]:
-    """Add what shows whether it is the key that was wrapped: only the sender knows that."""
+    """Return the usual import output, plus the key's size and check value to compare with the sender's original."""
     key = imported.key
     size = key.algorithm if key.bits or key.curve else f"{key.algorithm} of unknown size"
     evidence = "no check value"

@@ -1,1 +1,1 @@
-"""What key asks of the outside world."""
+"""The file formats, X.509 encodings and the SSH agent's socket that the key services use."""

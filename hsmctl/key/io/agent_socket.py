@@ -1,4 +1,9 @@
-"""The private Unix socket of an SSH agent. One thread serves all clients, and none of them can hold up the others."""
+"""The private Unix socket on which `key ssh-agent` serves SSH clients.
+
+This file only frames messages: each has a 4-byte length and then its content. The caller passes the function that
+answers a message, and calls `AgentSocket.serve` in a loop. One thread serves all clients without blocking, so a slow
+client cannot hold up the others.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +19,10 @@ from pathlib import Path
 from hsmctl.base.errors import HsmctlError, UsageError, explained
 from hsmctl.key.rules.ssh_agent_messages import FAILURE, LONGEST_MESSAGE, with_length
 
-_LONGEST_FOLDER = 70
-"""Bytes that leave room for our folder and socket: a socket's path has at most 104 on macOS, and 108 on Linux."""
-_MOST_CLIENTS = 128
-"""Further ones wait until a client leaves; macOS allows a process 256 open files."""
+_MAX_PARENT_PATH_BYTES = 70
+"""Leaves room for the agent's folder and socket name: a socket path has at most 104 bytes on macOS, 108 on Linux."""
+_MAX_CLIENTS = 128
+"""Further clients wait until one leaves; macOS allows a process only 256 open files."""
 
 
 @dataclass(slots=True)
@@ -48,13 +53,13 @@ def agent_socket(
 
 def _parent_folder(environ: Mapping[str, str]) -> Path:
     for folder in (environ.get("XDG_RUNTIME_DIR", ""), tempfile.gettempdir()):
-        if len(os.fsencode(folder)) <= _LONGEST_FOLDER and os.access(folder, os.W_OK):
+        if len(os.fsencode(folder)) <= _MAX_PARENT_PATH_BYTES and os.access(folder, os.W_OK):
             return Path(folder).absolute()
     return Path("/tmp")  # noqa: S108 - the folder in it is new and private
 
 
 class AgentSocket:
-    """Passes each message to `answer`, and tells `refuse` of one that is too long."""
+    """A listening socket that replies to each message with `answer`, and reports an oversized one to `refuse`."""
 
     def __init__(
         self,
@@ -71,9 +76,9 @@ class AgentSocket:
         listener.setblocking(False)  # noqa: FBT003 - positional only
 
     def serve(self, seconds: float) -> None:
-        """Wait up to this time for clients, and answer at most one request of each."""
+        """Wait up to `seconds` for activity, and answer at most one request of each client."""
         with selectors.PollSelector() as selector:
-            if len(self._clients) < _MOST_CLIENTS:
+            if len(self._clients) < _MAX_CLIENTS:
                 selector.register(self._listener, selectors.EVENT_READ)
             for client in self._clients:
                 event = selectors.EVENT_WRITE if client.unsent else selectors.EVENT_READ
@@ -125,7 +130,7 @@ class AgentSocket:
 
 
 def _missing_bytes(received: bytearray) -> int:
-    """How much the length of a message still lacks, and after that its content."""
+    """Return how many bytes are still to be read: first of the length prefix, then of the message."""
     if len(received) < 4:
         return 4 - len(received)
     return 4 + int.from_bytes(received[:4]) - len(received)

@@ -1,4 +1,8 @@
-"""Subject alternative names (RFC 5280, 4.2.1.6), as people type and read them."""
+"""Parses and prints X.509 subject alternative names (RFC 5280, 4.2.1.6).
+
+`alternative_names` turns the values of --host, --uri and --email into the extension for a request or certificate.
+`name_text` formats a name for output, with OpenSSL's prefixes.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +38,14 @@ def alternative_names(
     Raises:
         UsageError: A name is not valid.
     """
-    names = [_listed_name(name.strip()) for host in hosts for name in host.split(",")]
-    names += map(_uri, uris)
-    names += map(_mail_address, emails)
+    names = [_parse_prefixed_name(name.strip()) for host in hosts for name in host.split(",")]
+    names += map(_parse_uri, uris)
+    names += map(_parse_mail_address, emails)
     return x509.SubjectAlternativeName(dict.fromkeys(names))
 
 
 def name_text(name: x509.GeneralName) -> str:
-    """Return a name for people. One that is no host, URI or mail address begins with its kind, as in `UPN:a@b`."""
+    """Format a name for output. Names other than hosts, URIs and mail addresses get a prefix, as in `UPN:a@b`."""
     match name:
         case x509.OtherName():
             kind = name.type_id.dotted_string
@@ -63,20 +67,21 @@ def _other_name_value(der: bytes) -> str:
     return der.hex()
 
 
-def _listed_name(text: str) -> x509.GeneralName:
+def _parse_prefixed_name(text: str) -> x509.GeneralName:
+    """Parse one item of a --host list, which may have a prefix such as `DNS:` or `URI:`."""
     kind, _, value = text.partition(":")
     match kind:
         case "URI":
-            return _uri(value)
+            return _parse_uri(value)
         case "email":
-            return _mail_address(value)
+            return _parse_mail_address(value)
         case "DNS" | "IP":
-            return _host(value)
+            return _parse_host(value)
         case _:
-            return _host(text)
+            return _parse_host(text)
 
 
-def _host(text: str) -> x509.GeneralName:
+def _parse_host(text: str) -> x509.GeneralName:
     with suppress(ValueError):
         return x509.IPAddress(ipaddress.ip_address(text.strip("[]")))
     if not text.isascii():
@@ -87,14 +92,14 @@ def _host(text: str) -> x509.GeneralName:
     return x509.DNSName(text.removesuffix("."))
 
 
-def _uri(text: str) -> x509.GeneralName:
+def _parse_uri(text: str) -> x509.GeneralName:
     if not _URI.fullmatch(text):
         why = "it needs a scheme, and only ASCII characters without blanks"
         raise UsageError(f"invalid URI {text}", why, "write it like spiffe://example.com/web")
     return x509.UniformResourceIdentifier(text)
 
 
-def _mail_address(text: str) -> x509.GeneralName:
+def _parse_mail_address(text: str) -> x509.GeneralName:
     if not _MAIL_ADDRESS.fullmatch(text):
         why = "it needs one @, and only ASCII characters without blanks"
         raise UsageError(f"invalid mail address {text}", why, "write it like ops@example.com")

@@ -1,4 +1,9 @@
-"""X.509 requests and certificates, built with `cryptography` and signed by a token."""
+"""Builds and reads X.509 requests and certificates with `cryptography`; a token makes the signatures.
+
+`KeyCertificates` passes `public`, the DER public key of a key on a token, and `sign`, a function that signs with that
+key. The private key is never seen here. An *anchor* is the PEM certificate or chain of the CA that signs a cluster's
+certificate.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +27,13 @@ from hsmctl.token.rules.key_data import CertificateFacts, Imported, Sign, Subjec
 
 E = TypeVar("E", bound=x509.ExtensionType)
 _CLOCK_SKEW = timedelta(minutes=5)
+"""A new certificate is backdated by this much, for verifiers whose clocks are behind."""
 
 
 def new_certificate(
     subject: x509.Name, public: CertificatePublicKeyTypes, now: datetime, end: datetime
 ) -> x509.CertificateBuilder:
-    """The fields that every certificate has, except its issuer."""
+    """Return a certificate builder with the fields that every certificate has, except its issuer."""
     builder = x509.CertificateBuilder().subject_name(subject).public_key(public)
     builder = (
         builder.serial_number(x509.random_serial_number()).not_valid_before(now - _CLOCK_SKEW).not_valid_after(end)
@@ -36,7 +42,7 @@ def new_certificate(
 
 
 def key_usage(*, ca: bool, encrypts: bool = False) -> x509.KeyUsage:
-    """The key usage of a CA, or of a key that signs."""
+    """Return the key usage extension of a CA, or of a key that signs and, with `encrypts`, also encrypts keys."""
     return x509.KeyUsage(
         digital_signature=not ca,
         content_commitment=False,
@@ -51,7 +57,7 @@ def key_usage(*, ca: bool, encrypts: bool = False) -> x509.KeyUsage:
 
 
 def extension(signed: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]) -> E | None:
-    """An extension, or None if it is missing or the extensions cannot be read."""
+    """Return the extension of type `kind`; None if it is missing or the extensions cannot be read."""
     try:
         return signed.extensions.get_extension_for_class(kind).value
     except (ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
@@ -59,13 +65,13 @@ def extension(signed: x509.Certificate | x509.CertificateSigningRequest, kind: t
 
 
 def is_authority(signed: x509.Certificate | x509.CertificateSigningRequest) -> bool:
-    """Whether the basic constraints mark a CA."""
+    """Return whether the basic constraints mark a CA."""
     constraints = extension(signed, x509.BasicConstraints)
     return constraints is not None and constraints.ca
 
 
 def certified_key(der: bytes) -> bytes:
-    """The public key in a certificate, DER; empty if it cannot be read."""
+    """Return the public key of a certificate as DER; empty if it cannot be read."""
     try:
         public = x509.load_der_x509_certificate(der).public_key()
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
@@ -74,7 +80,10 @@ def certified_key(der: bytes) -> bytes:
 
 
 def validity_period(der: bytes) -> tuple[datetime, datetime]:
-    """Return when a certificate with a `certified_key` begins and ends, even if its names cannot be read."""
+    """Return the start and end of a certificate's validity, even if its names cannot be read.
+
+    The certificate must be one whose public key `certified_key` can read.
+    """
     certificate = x509.load_der_x509_certificate(der)
     return certificate.not_valid_before_utc, certificate.not_valid_after_utc
 
@@ -120,7 +129,7 @@ def validity_warnings(imported: Imported, now: datetime) -> tuple[str, ...]:
 
 
 def signing_request(public: bytes, subject: Subject, sign: Sign, hash_name: str) -> bytes:
-    """A certificate signing request, PEM; `public` is DER."""
+    """Create a certificate signing request, and return it as PEM."""
     key = key_on_token(public, sign)
     builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
     if names := alternative_names(subject.hosts, subject.uris, subject.emails):
@@ -132,7 +141,7 @@ def signing_request(public: bytes, subject: Subject, sign: Sign, hash_name: str)
 def self_signed_certificate(
     public: bytes, subject: Subject, sign: Sign, hash_name: str, now: datetime, days: int, *, ca: bool
 ) -> bytes:
-    """A self-signed certificate, PEM."""
+    """Create a self-signed certificate that is valid for `days`, and return it as PEM."""
     key = key_on_token(public, sign)
     name = parse_subject(subject.name)
     builder = (
@@ -147,11 +156,10 @@ def self_signed_certificate(
 
 
 def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: datetime) -> str:
-    """The certificate for a CSR, PEM, under CloudHSM's rules for the CA of a cluster.
+    """Issue the certificate for a cluster's CSR under CloudHSM's rules for a CA, and return it as PEM.
 
-    Raises:
-        Conflict: The CA certificate breaks a rule or belongs to another key, or the CSR's signature is invalid;
-            the key was not used.
+    Raises Conflict if the CA certificate breaks a rule or belongs to another key, or the CSR's signature is invalid.
+    The key was not used then.
     """
     key = key_on_token(public, sign)
     issuer = checked_issuer(public, anchor, now)
@@ -159,10 +167,12 @@ def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: d
 
 
 def checked_issuer(public: bytes, anchor: str, now: datetime) -> x509.Certificate:
-    """The certificate of a cluster's CA; `public` is the public key on the token, DER, or empty if that is unknown.
+    """Parse and check the certificate of a cluster's CA, and return it.
 
-    Raises:
-        Conflict: The certificate breaks a rule of CloudHSM, or belongs to another key.
+    Raises Conflict if the certificate breaks a rule of CloudHSM, or belongs to another key.
+
+    Args:
+        public: The public key of the CA's key on the token, as DER; empty if it is unknown.
     """
     issuer = check_anchor(anchor, now)
     if public and serialization.load_der_public_key(public) != issuer.public_key():

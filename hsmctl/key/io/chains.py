@@ -1,4 +1,8 @@
-"""Finds the issuers of a certificate by their signatures, and checks that they may issue it (RFC 5280, 6.1)."""
+"""Builds the chain of a certificate from other certificates, and checks that chain (RFC 5280, 6.1).
+
+Issuers are found by verifying signatures, so the order of the input does not matter. `key issue` uses this to check its
+CA's chain, and the import and export of certificates to pick a certificate's issuers from a file or token.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +24,15 @@ class CertificateChain:
 
     path: tuple[x509.Certificate, ...]
     unused: tuple[x509.Certificate, ...]
+    """The candidate certificates that are not part of the chain."""
 
     @classmethod
     def of(cls, first: x509.Certificate, others: Sequence[x509.Certificate], now: datetime) -> CertificateChain:
-        """Build the chain. Of one issuer's certificates take a valid one, cross-signed rather than self-signed."""
+        """Build the chain of `first` from the candidates `others`.
+
+        If an issuer has several certificates, a valid one is preferred, and then a cross-signed one over a self-signed
+        one.
+        """
         path = [first]
         unused = [certificate for certificate in dict.fromkeys(others) if certificate != first]
         while not is_root(path[-1]):
@@ -37,18 +46,23 @@ class CertificateChain:
 
     @property
     def sent(self) -> tuple[x509.Certificate, ...]:
-        """Return what a TLS server sends of the issuers: all except the root."""
+        """The issuers that a TLS server sends: all except the root."""
         return tuple(issuer for issuer in self.path[1:] if not is_root(issuer))
 
     @property
     def missing(self) -> str:
-        """Return the name of the issuer at which it breaks off; empty if it ends in a root."""
+        """The name of the missing issuer at which the chain breaks off; empty if it ends in a root."""
         if is_root(self.path[-1]):
             return ""
         return printable(self.path[-1].issuer.rfc4514_string())
 
     def fault(self, now: datetime, new_levels: int = 0) -> str:
-        """Say why clients refuse it; `new_levels` is 1 if the first certificate issues one, and 2 for a CA's."""
+        """Return why clients would reject the chain; empty if no reason is found.
+
+        Args:
+            new_levels: The CA levels to add for the path length check: 1 if the first certificate is about to issue a
+                leaf certificate, 2 if it is about to issue a CA certificate.
+        """
         top = self.path[-1]
         if self.missing and any(certificate.subject == top.issuer for certificate in self.unused):
             return f"{_name(top)} was not signed by the key of the given {self.missing}"
@@ -66,10 +80,10 @@ class CertificateChain:
             if not is_ca or (usage and not usage.key_cert_sign):
                 return f"the issuer {_name(issuer)} is not a CA certificate"
             # Self-issued certificates do not count towards a path length.
-            below = new_levels + sum(ca.subject != ca.issuer for ca in self.path[1 : index + 1])
-            if constraints and constraints.path_length is not None and below > constraints.path_length:
+            depth = new_levels + sum(ca.subject != ca.issuer for ca in self.path[1 : index + 1])
+            if constraints and constraints.path_length is not None and depth > constraints.path_length:
                 return (
-                    f"the issuer {_name(issuer)} permits {constraints.path_length} levels of CAs below it, not {below}"
+                    f"the issuer {_name(issuer)} permits {constraints.path_length} levels of CAs below it, not {depth}"
                 )
         return ""
 
@@ -96,7 +110,7 @@ def is_self_signed(der: bytes) -> bool:
 
 
 def is_root(certificate: x509.Certificate) -> bool:
-    """Return whether it is self-signed."""
+    """Return whether the certificate is self-signed."""
     return is_issued_by(certificate, certificate)
 
 

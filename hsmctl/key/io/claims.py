@@ -1,4 +1,9 @@
-"""Marks transport keys as in use, for all processes of this machine; the kernel ends a claim when its process ends."""
+"""Locks temporary transport keys, so that no other hsmctl process on this machine deletes them as leftovers.
+
+Transport keys wrap other keys during a copy or an import; `TransportKeys` creates and deletes them. A *claim* is a lock
+on a file that is named after the keys' id. The kernel releases it when its process ends, so the keys of a crashed
+process are unclaimed.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +19,9 @@ from hsmctl.base.private_files import private_folder
 
 @contextmanager
 def claim(folder: Path, key_id: bytes) -> Iterator[bool]:
-    """Claim the keys with this id while the context lasts; yields False if somebody else has claimed them.
+    """Lock the keys with this id for the duration of the block; yield False if they are already claimed.
 
-    Raises:
-        Conflict: The lock file cannot be created.
+    Raises Conflict if the lock file cannot be created.
     """
     path = folder / f"transport-{key_id.hex()}.lock"
     with ExitStack() as stack:

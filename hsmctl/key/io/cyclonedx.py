@@ -1,6 +1,7 @@
-"""A CycloneDX bill of cryptographic materials (CBOM, 1.6) of a token's objects, made with `cyclonedx-python-lib`.
+"""Writes a token's objects as a CycloneDX 1.6 cryptographic bill of materials (CBOM), for `key inventory`.
 
-It holds no secrets: only names, types, sizes and permitted uses. The library is an optional extra.
+The document holds no secrets: only names, types, sizes and permitted uses. It is built with `cyclonedx-python-lib`, an
+optional extra, so this module is imported only when it is needed.
 """
 
 from __future__ import annotations
@@ -54,7 +55,11 @@ _FUNCTIONS = {
 
 
 def cyclonedx_document(token: str, keys: Sequence[Key], moment: datetime, covers: str = "") -> bytes:
-    """The CBOM as JSON; `covers` says whose keys it has."""
+    """Return the CBOM of the token named `token` as JSON.
+
+    Args:
+        covers: A sentence that says whose keys are included; empty to leave it out.
+    """
     bom = Bom()
     if covers:
         bom.metadata.properties.add(Property(name="hsmctl:covers", value=covers))
@@ -65,16 +70,16 @@ def cyclonedx_document(token: str, keys: Sequence[Key], moment: datetime, covers
     uri = exact_uris(keys)
     for index, key in enumerate(keys):
         if key.identity.object_class in _MATERIALS:
-            bom.components.add(_material(key, uri(key), index, _algorithm(key, algorithms)))
+            bom.components.add(_key_component(key, uri(key), index, _algorithm_component(key, algorithms)))
         elif key.identity.object_class is ObjectClass.CERTIFICATE:
-            bom.components.add(_certificate(key, uri(key), index))
+            bom.components.add(_certificate_component(key, uri(key), index))
     bom.components.update(algorithms.values())
     bom.register_dependency(bom.metadata.component, bom.components)
     return make_outputter(bom, OutputFormat.JSON, SchemaVersion.V1_6).output_as_string(indent=2).encode()
 
 
-def _material(key: Key, uri: str, index: int, algorithm: Component) -> Component:
-    """A key as a component. Its reference is its position, because two keys may share all their names."""
+def _key_component(key: Key, uri: str, index: int, algorithm: Component) -> Component:
+    """Describe a key as a component. Its reference is its `index`, because two keys may share all their names."""
     related = RelatedCryptoMaterialProperties(
         type=RelatedCryptoMaterialType(_MATERIALS[key.identity.object_class]),
         id=key.identity.key_id.hex() or None,
@@ -98,7 +103,7 @@ def _material(key: Key, uri: str, index: int, algorithm: Component) -> Component
 
 
 def _primitive(key: Key) -> str:
-    """CycloneDX's name for the key's use. Some tokens list X25519 keys as Edwards keys, but they cannot sign."""
+    """Return CycloneDX's primitive for a key. Some tokens list X25519 keys as Edwards keys, but they cannot sign."""
     if key.key_type == "GENERIC" or key.key_type.endswith("HMAC"):
         return "mac"
     if key.curve == "X25519":
@@ -106,8 +111,8 @@ def _primitive(key: Key) -> str:
     return _PRIMITIVES.get(key.key_type, "unknown")
 
 
-def _algorithm(key: Key, algorithms: dict[str, Component]) -> Component:
-    """The algorithm component, shared by all keys with the same type, size and uses."""
+def _algorithm_component(key: Key, algorithms: dict[str, Component]) -> Component:
+    """Return the component that all keys of this type, size and uses share; a new one is added to `algorithms`."""
     functions = sorted({_FUNCTIONS[use] for use in key.attributes if use in _FUNCTIONS})
     name = key.algorithm or "unknown"
     reference = f"algorithm:{name}:{'+'.join(functions)}"
@@ -128,7 +133,7 @@ def _algorithm(key: Key, algorithms: dict[str, Component]) -> Component:
     return algorithms[reference]
 
 
-def _certificate(key: Key, uri: str, index: int) -> Component:
+def _certificate_component(key: Key, uri: str, index: int) -> Component:
     return Component(
         type=ComponentType.CRYPTOGRAPHIC_ASSET,
         name=text(key.identity.label) or "(no label)",

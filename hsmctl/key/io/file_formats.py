@@ -1,4 +1,9 @@
-"""Recognizes what a key file holds, so that nothing in it is lost or read as something else."""
+"""Splits a key or certificate file into its objects, and recognizes what each of them is.
+
+`file_parts` accepts PEM, DER, PKCS#7, PKCS#12, JSON and OpenSSH keys, and returns `FilePart`s for the parsers in
+`key_files.py` and `issuing.py`. An object is recognized by its ASN.1 structure rather than by its PEM label, so that
+nothing is lost or misread. Known formats that hsmctl cannot read are refused with advice on converting them.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +46,7 @@ class FilePart(NamedTuple):
     """DER, except for JSON, OpenSSH keys, and private keys with PEM headers."""
 
 
-_LABELS = {
+_CONTENT_BY_LABEL_SUFFIX = {
     "CERTIFICATE REQUEST": Content.REQUEST,
     "CERTIFICATE": Content.CERTIFICATE,
     "PRIVATE KEY": Content.PRIVATE,
@@ -49,7 +54,7 @@ _LABELS = {
     "CRL": Content.REVOCATIONS,
     "PKCS12": Content.PKCS12,
 }
-"""By the end of a PEM label."""
+"""The kind of object, by the last words of its PEM label."""
 _INTEGER = 2
 _BITS = 3
 _OCTETS = 4
@@ -65,8 +70,8 @@ _SHAPES = {
     (_INTEGER, _SEQUENCE, _SEQUENCE): Content.PKCS12,
     (_INTEGER, _SEQUENCE): Content.PKCS12,
 }
-"""By the tags of the first three members of the outer SEQUENCE."""
-_TIMES = {23, 24}
+"""The kind of object, by the ASN.1 tags of the first three members of its outer SEQUENCE."""
+_TIME_TAGS = {23, 24}
 _SSH_KEY = re.compile(r"(?<!\S)((?:ssh|ecdsa|sk)-\S{1,60})[ \t]+(AAAA\S+)")
 _BASE64_PEM = "LS0tLS1CRUdJTi"
 """The beginning of PEM that was encoded once more, as in a Kubernetes secret."""
@@ -80,6 +85,7 @@ _OTHER_FILES = (
     (b"Salted__", "encrypted with openssl enc", "decrypt it: openssl enc -d"),
     (b"{\\rtf", "rich text (RTF)", "save it as plain text"),
 )
+"""Unsupported binary formats: their first bytes, their name, and the advice to the operator."""
 _OTHER_TEXTS = (
     ("PuTTY-User-Key-File", "a PuTTY key", "convert it: puttygen FILE -O private-openssh -o key.pem"),
     ("-----BEGIN PGP", "an OpenPGP key or message", "use a key in PEM, DER or JWK"),
@@ -87,13 +93,13 @@ _OTHER_TEXTS = (
     ("<RSAKeyValue", "an XML key of .NET", "export it as PKCS#8"),
     ("-cert-v01@openssh.com ", "an OpenSSH certificate", "use the public key that it certifies"),
 )
+"""Unsupported text formats: a string that they contain, their name, and the advice to the operator."""
 
 
 def file_parts(data: bytes) -> list[FilePart]:
-    """The objects in a file; none if its format is unknown.
+    """Return the objects in a file; an empty list if its format is unknown.
 
-    Raises:
-        UsageError: The file is damaged, or has a known format that hsmctl does not read.
+    Raises UsageError if the file is damaged, or has a known format that hsmctl does not read.
     """
     text = text_of(data).strip()
     _refuse_other_formats(data, text)
@@ -110,7 +116,7 @@ def file_parts(data: bytes) -> list[FilePart]:
 
 
 def wrong_content(what: str, parts: Sequence[FilePart], hint: str) -> UsageError:
-    """The error for a file that holds something else than a command needs."""
+    """Return the error for a file that does not hold what a command needs; it lists what the file does hold."""
     if not parts:
         return UsageError(what, "the file is not PEM or complete DER", hint)
     contents = ", ".join(counted(count, kind) for kind, count in Counter(part.content for part in parts).items())
@@ -118,7 +124,7 @@ def wrong_content(what: str, parts: Sequence[FilePart], hint: str) -> UsageError
 
 
 def _refuse_other_formats(data: bytes, text: str) -> None:
-    """Name the formats that are not read, with the command that converts them."""
+    """Raise UsageError, with advice on converting the file, if it has a known but unsupported format."""
     formats = [(name, fix) for start, name, fix in _OTHER_FILES if data.startswith(start)]
     formats += [(name, fix) for words, name, fix in _OTHER_TEXTS if words in text]
     if not data:
@@ -137,13 +143,13 @@ def _pem_parts(block: PemBlock) -> list[FilePart]:
         return [FilePart(Content.PARAMETERS, block.der)]
     if block.headers or block.label.startswith("OPENSSH"):
         return [FilePart(Content.PRIVATE, block.pem)]
-    by_label = (content for end, content in _LABELS.items() if block.label.endswith(end))
+    by_label = (content for end, content in _CONTENT_BY_LABEL_SUFFIX.items() if block.label.endswith(end))
     # The content counts more than the label: Windows' certutil calls everything a certificate.
     return _der_parts(block.der) or [FilePart(next(by_label, f"{block.label} block"), block.der)]
 
 
 def _der_parts(data: bytes) -> list[FilePart]:
-    """The objects in DER, of which a file can have several in a row."""
+    """Return the DER objects that follow one another in `data`; an empty list if one is damaged."""
     parts = []
     try:
         while data[:1] == b"\x30":
@@ -170,9 +176,12 @@ def _der_object(der: bytes) -> list[FilePart]:
 
 
 def _signed_content(signed_part: bytes) -> Content:
-    """Only a revocation list has a time among its own members, and a request has at most four members."""
+    """Tell a certificate, a request and a revocation list apart by their signed part.
+
+    Only a revocation list has a time among its direct members, and a request has at most four members.
+    """
     tags = [tag for tag, _ in _members(signed_part)]
-    if not _TIMES.isdisjoint(tags):
+    if not _TIME_TAGS.isdisjoint(tags):
         return Content.REVOCATIONS
     if len(tags) <= 4:
         return Content.REQUEST
@@ -180,7 +189,7 @@ def _signed_content(signed_part: bytes) -> Content:
 
 
 def _members(der: bytes) -> Iterator[tuple[int, bytes]]:
-    """The tag and the encoding of each member of a SEQUENCE."""
+    """Yield the tag and the encoding of each member of a SEQUENCE."""
     rest = parser.parse(der)[4]
     while rest:
         size = parser.peek(rest)

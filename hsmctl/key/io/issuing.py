@@ -1,4 +1,9 @@
-"""Issues the certificate for a request (RFC 5280). Everything is checked before the CA's key is used."""
+"""Checks a certificate signing request, and builds its certificate (RFC 5280), for `key issue`.
+
+`CertificateIssuer` creates a `CheckedRequest` from the file and a `CertificateOrder`, which holds the operator's
+purposes, names and validity. It then calls `issue` with a function that signs with the CA's key on a token. Everything
+is checked before that key is used.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile, IssuedCertificate
 from hsmctl.token.rules.key_data import Sign
 
-_LEAST_RSA_BITS = 2048
+_MIN_RSA_BITS = 2048
 
 
 class CheckedRequest:
@@ -52,13 +57,14 @@ class CheckedRequest:
     def issue(
         self, chain: Sequence[bytes], sign: Sign, now: datetime, stored_issuers: Sequence[bytes] = ()
     ) -> IssuedCertificate:
-        """Sign the certificate. `chain` holds the CA's certificate and then any others, DER.
+        """Build the certificate, have it signed with `sign`, and return it with its chain and warnings.
 
-        `stored_issuers` complete the chain. Nobody has named them, and they may be outdated, so a fault of theirs is
-        only a warning.
+        Raises Conflict if the CA's certificate or chain does not permit the new certificate.
 
-        Raises:
-            Conflict: The CA's certificate does not permit it.
+        Args:
+            chain: The CA's certificate, followed by any others that the operator gave, as DER.
+            stored_issuers: Further issuers from the token that complete the chain. The operator has not named them and
+                they may be outdated, so a fault in them is only a warning.
         """
         issuer, *others = (x509.load_der_x509_certificate(der) for der in chain)
         authorities = CertificateChain.of(issuer, others, now)
@@ -103,7 +109,10 @@ class CheckedRequest:
         )
 
     def _alternative_names(self) -> x509.SubjectAlternativeName | None:
-        """The names of the order or the request; for a server without any, its common name, which clients ignore."""
+        """Return the alternative names from the order, or else from the request.
+
+        A server certificate without any gets its common name as one, because TLS clients ignore the common name itself.
+        """
         if self._order.hosts:
             return alternative_names(self._order.hosts)
         names = extension(self._request, x509.SubjectAlternativeName)
@@ -120,7 +129,7 @@ class CheckedRequest:
             raise UsageError("cannot issue a server certificate", "the request names no host", hint) from None
 
     def _extensions(self) -> Iterator[tuple[x509.ExtensionType, bool]]:
-        """The extensions of the purposes, and whether each is critical."""
+        """Yield the extensions that the purposes require, each with whether it is critical."""
         ca = self._order.is_for_ca
         encrypts = self._order.is_for_server and isinstance(self._request.public_key(), rsa.RSAPublicKey)
         path_length = self._order.path_length if ca else None
@@ -133,7 +142,7 @@ class CheckedRequest:
 
 
 def _issuer_warnings(authorities: CertificateChain, end: datetime) -> Iterator[str]:
-    """Warn of the CAs that limit a new certificate, which is valid until `end`."""
+    """Yield warnings about CAs that restrict a new certificate, which is valid until `end`."""
     issuer = authorities.path[0]
     if end == issuer.not_valid_after_utc:
         yield f"the certificate expires together with the CA certificate, on {end:%Y-%m-%d}"
@@ -190,9 +199,9 @@ def _check_request(request: x509.CertificateSigningRequest) -> None:
         )
     if not request.is_signature_valid:
         raise Conflict(what, "its own signature is not valid", "ask the requester for a new copy")
-    if isinstance(public, rsa.RSAPublicKey) and public.key_size < _LEAST_RSA_BITS:
+    if isinstance(public, rsa.RSAPublicKey) and public.key_size < _MIN_RSA_BITS:
         raise Conflict(
-            what, f"its RSA key has only {public.key_size} bits", f"ask for a key of {_LEAST_RSA_BITS} or more"
+            what, f"its RSA key has only {public.key_size} bits", f"ask for a key of {_MIN_RSA_BITS} or more"
         )
 
 

@@ -1,4 +1,8 @@
-"""JSON Web Keys, read and written (RFC 7517, 7518, 8037)."""
+"""Reads and writes JSON Web Keys (RFC 7517, 7518, 8037).
+
+`parse_jwk` converts a JWK or JWK set for `key import` to an `Imported`, which holds the key's PKCS#11 template.
+`jwk_with_metadata` converts a public key for `key export`.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ _Pair = (
     tuple[type[ed25519.Ed25519PrivateKey], type[ed25519.Ed25519PublicKey]]
     | tuple[type[x25519.X25519PrivateKey], type[x25519.X25519PublicKey]]
 )
-_PAIRS: Mapping[str, _Pair] = {
+_OKP_KEY_CLASSES: Mapping[str, _Pair] = {
     "Ed25519": (ed25519.Ed25519PrivateKey, ed25519.Ed25519PublicKey),
     "X25519": (x25519.X25519PrivateKey, x25519.X25519PublicKey),
 }
@@ -40,29 +44,32 @@ _SIGNING = {
     "secp256k1": ("ES256K",),
     "Ed25519": ("EdDSA",),
 }
+"""The values of `alg` for signatures, by curve or key type; the first is the default."""
 _ENCRYPTING = {
     "RSA": ("RSA-OAEP-256", "RSA-OAEP"),
     **dict.fromkeys(
         ("P-256", "P-384", "P-521", "secp256k1", "X25519"), ("ECDH-ES", "ECDH-ES+A128KW", "ECDH-ES+A256KW")
     ),
 }
-"""The values of `alg` by curve or key type, the default first."""
+"""The values of `alg` for encryption, by curve or key type; the first is the default."""
 
 
 def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
-    """A JSON Web Key, or the one of a set that has this `kid`. `kind` can give the type of a secret key.
+    """Parse a JSON Web Key, or the key of a set that has this `kid`.
 
-    Raises:
-        UsageError: The data is not one JWK, or tokens do not support its type.
+    Raises UsageError if the data is not exactly one JWK, or tokens do not support its type.
+
+    Args:
+        kind: "aes" or "generic" sets the type of a secret key; otherwise its `alg` decides.
     """
     what = "cannot read the JSON Web Key"
     hint = "check it against RFC 7517"
     try:
-        raw = _chosen(json_document(data), kid)
+        jwk = _select_jwk(json_document(data), kid)
         warning = ""
-        if str(raw.get("alg")).startswith("PS"):
+        if str(jwk.get("alg")).startswith("PS"):
             warning = "PKCS#11 import cannot keep the key's restriction to PSS"
-        return replace(_key(raw, kind), purpose=_purpose(raw), warning=warning)
+        return replace(_convert_jwk(jwk, kind), purpose=_purpose(jwk), warning=warning)
     except (ArithmeticError, AttributeError, KeyError, TypeError, ValueError) as error:
         why = reading_fault(error)
         if character := lookalike(data.decode(errors="replace")):
@@ -70,80 +77,83 @@ def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
         raise UsageError(what, why, hint) from error
 
 
-def _chosen(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 - JSON
+def _select_jwk(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 - JSON
     keys = document if isinstance(document, list) else document.get("keys", [document])
-    chosen: list[Mapping[str, Any]] = [key for key in keys if not kid or key.get("kid") == kid]
-    if len(chosen) != 1:
+    candidates: list[Mapping[str, Any]] = [key for key in keys if not kid or key.get("kid") == kid]
+    if len(candidates) != 1:
         kids = ", ".join(shell_word(key["kid"]) for key in keys if "kid" in key)
-        why = f"the file is a JWK set with {len(chosen)} keys"
+        why = f"the file is a JWK set with {len(candidates)} keys"
         if kid:
             why += f" whose kid is {kid}"
         fix = f"choose one with --kid: {kids}" if kids else "save each key in its own file"
         raise UsageError("which key?", why, fix)
-    return chosen[0]
+    return candidates[0]
 
 
-def _key(raw: Mapping[str, Any], kind: str) -> Imported:
-    key_type = raw["kty"]
+def _convert_jwk(jwk: Mapping[str, Any], kind: str) -> Imported:
+    key_type = jwk["kty"]
     if key_type == "oct":
-        return parse_secret(_base64(raw["k"]), _secret_kind(raw, kind))
+        return parse_secret(_decode_base64url(jwk["k"]), _secret_kind(jwk, kind))
     if key_type == "RSA":
-        return _rsa_jwk(raw)
-    if key_type == "EC" and raw["crv"] in EC_CURVES:
-        return _ec_jwk(raw)
-    if key_type == "OKP" and raw["crv"] in _PAIRS:
-        return _okp_jwk(raw)
-    why = f"its type is {key_type!r} {raw.get('crv', '')}".strip()
+        return _rsa_jwk(jwk)
+    if key_type == "EC" and jwk["crv"] in EC_CURVES:
+        return _ec_jwk(jwk)
+    if key_type == "OKP" and jwk["crv"] in _OKP_KEY_CLASSES:
+        return _okp_jwk(jwk)
+    why = f"its type is {key_type!r} {jwk.get('crv', '')}".strip()
     raise UsageError("unsupported JSON Web Key", why, "use oct, RSA, EC, or OKP with Ed25519 or X25519")
 
 
-def _secret_kind(raw: Mapping[str, Any], kind: str) -> str:
-    """The type of a secret key: the one that was asked for, or else the one that `alg` implies."""
+def _secret_kind(jwk: Mapping[str, Any], kind: str) -> str:
+    """Return the type of a secret key: the requested one, or else the one that `alg` implies."""
     if kind in ("aes", "generic"):
         return kind
-    if re.fullmatch(r"A\d+(GCM|KW|GCMKW|CBC|CTR)", str(raw.get("alg"))):
+    if re.fullmatch(r"A\d+(GCM|KW|GCMKW|CBC|CTR)", str(jwk.get("alg"))):
         return "aes"
     return "generic"
 
 
-def _purpose(raw: Mapping[str, Any]) -> Purpose | None:
-    """What `use`, `key_ops` or `alg` say that the key is for, where that is not the default of its type."""
-    operations = set(raw.get("key_ops") or ())
-    algorithm = str(raw.get("alg"))
-    encrypts = raw.get("use") == "enc" or algorithm.startswith(("RSA", "ECDH")) or operations - {"sign", "verify"}
-    if raw["kty"] == "oct":
+def _purpose(jwk: Mapping[str, Any]) -> Purpose | None:
+    """Return the purpose that `use`, `key_ops` or `alg` imply; None for the default of the key's type."""
+    operations = set(jwk.get("key_ops") or ())
+    algorithm = str(jwk.get("alg"))
+    encrypts = jwk.get("use") == "enc" or algorithm.startswith(("RSA", "ECDH")) or operations - {"sign", "verify"}
+    if jwk["kty"] == "oct":
         return Purpose.KEK if re.fullmatch(r"A\d+(GCM)?KW", algorithm) else None
-    if not encrypts or raw["kty"] == "OKP":
+    if not encrypts or jwk["kty"] == "OKP":
         return None
-    if raw["kty"] == "EC":
+    if jwk["kty"] == "EC":
         return Purpose.AGREE
     if operations and operations <= {"wrapKey", "unwrapKey"}:
         return Purpose.KEK
     return Purpose.DATA
 
 
-def _okp_jwk(raw: Mapping[str, Any]) -> Imported:
-    private, public = _PAIRS[raw["crv"]]
-    if "d" not in raw:
-        return import_public(public.from_public_bytes(_base64(raw["x"])))
-    key = private.from_private_bytes(_base64(raw["d"]))
-    if "x" in raw and key.public_key().public_bytes_raw() != _base64(raw["x"]):
+def _okp_jwk(jwk: Mapping[str, Any]) -> Imported:
+    private, public = _OKP_KEY_CLASSES[jwk["crv"]]
+    if "d" not in jwk:
+        return import_public(public.from_public_bytes(_decode_base64url(jwk["x"])))
+    key = private.from_private_bytes(_decode_base64url(jwk["d"]))
+    if "x" in jwk and key.public_key().public_bytes_raw() != _decode_base64url(jwk["x"]):
         raise ValueError("x is not the public key of d")
     return import_private(key)
 
 
 def write_jwk(public: PublicKey) -> dict[str, str]:
-    """A public key as a JSON Web Key.
+    """Convert a public key to a JSON Web Key with only its required members.
 
-    Raises:
-        UsageError: JWK does not define the key's curve.
+    Raises UsageError if JWK does not define the key's curve.
     """
     if isinstance(public, rsa.RSAPublicKey):
         numbers = public.public_numbers()
-        return {"kty": "RSA", "n": _url(number_bytes(numbers.n)), "e": _url(number_bytes(numbers.e))}
+        return {
+            "kty": "RSA",
+            "n": _encode_base64url(number_bytes(numbers.n)),
+            "e": _encode_base64url(number_bytes(numbers.e)),
+        }
     if isinstance(public, ed25519.Ed25519PublicKey | x25519.X25519PublicKey):
         curve = "Ed25519" if isinstance(public, ed25519.Ed25519PublicKey) else "X25519"
-        return {"kty": "OKP", "crv": curve, "x": _url(public.public_bytes(Encoding.Raw, PublicFormat.Raw))}
+        return {"kty": "OKP", "crv": curve, "x": _encode_base64url(public.public_bytes(Encoding.Raw, PublicFormat.Raw))}
     name = EC_NAMES[public.curve.name]
     if name not in _JWK_CURVES:
         raise UsageError(
@@ -151,14 +161,22 @@ def write_jwk(public: PublicKey) -> dict[str, str]:
         )
     size = (public.curve.key_size + 7) // 8
     point = public.public_numbers()
-    return {"kty": "EC", "crv": name, "x": _url(point.x.to_bytes(size)), "y": _url(point.y.to_bytes(size))}
+    return {
+        "kty": "EC",
+        "crv": name,
+        "x": _encode_base64url(point.x.to_bytes(size)),
+        "y": _encode_base64url(point.y.to_bytes(size)),
+    }
 
 
 def described_jwk(public: PublicKey, algorithm: str, *, signs: bool) -> dict[str, str]:
-    """A JSON Web Key with `use`, `alg`, and its thumbprint (RFC 7638) as `kid`; `algorithm` may be empty.
+    """Convert a public key to a JSON Web Key with `use`, `alg`, and its thumbprint (RFC 7638) as `kid`.
 
-    Raises:
-        UsageError: As in `write_jwk`, or the key's type does not have the algorithm.
+    Raises UsageError if JWK does not define the key's curve, or the algorithm does not fit the key's type.
+
+    Args:
+        algorithm: The value of `alg`; empty for the default.
+        signs: Whether the default should be a signature algorithm rather than one for encryption.
     """
     jwk = write_jwk(public)
     key_type = jwk.get("crv", jwk["kty"])
@@ -170,17 +188,17 @@ def described_jwk(public: PublicKey, algorithm: str, *, signs: bool) -> dict[str
         raise UsageError(f"--alg {algorithm}", f"it is not for {key_type} keys", f"choose from: {', '.join(possible)}")
     canonical = json.dumps(jwk, sort_keys=True, separators=(",", ":")).encode()
     use = "sig" if algorithm in signing else "enc"
-    return {**jwk, "kid": _url(hashlib.sha256(canonical).digest()), "use": use, "alg": algorithm}
+    return {**jwk, "kid": _encode_base64url(hashlib.sha256(canonical).digest()), "use": use, "alg": algorithm}
 
 
-def _rsa_jwk(raw: Mapping[str, Any]) -> Imported:
-    public = rsa.RSAPublicNumbers(_integer(raw["e"]), _integer(raw["n"]))
-    if "d" not in raw:
+def _rsa_jwk(jwk: Mapping[str, Any]) -> Imported:
+    public = rsa.RSAPublicNumbers(_decode_integer(jwk["e"]), _decode_integer(jwk["n"]))
+    if "d" not in jwk:
         return import_public(public.public_key())
-    d = _integer(raw["d"])
-    if "p" in raw:
-        p = _integer(raw["p"])
-        q = _integer(raw["q"])
+    d = _decode_integer(jwk["d"])
+    if "p" in jwk:
+        p = _decode_integer(jwk["p"])
+        q = _decode_integer(jwk["q"])
     else:
         p, q = rsa.rsa_recover_prime_factors(public.n, public.e, d)
     numbers = rsa.RSAPrivateNumbers(
@@ -189,24 +207,24 @@ def _rsa_jwk(raw: Mapping[str, Any]) -> Imported:
     return import_private(numbers.private_key())
 
 
-def _ec_jwk(raw: Mapping[str, Any]) -> Imported:
-    curve = EC_CURVES[raw["crv"]]
-    public = ec.EllipticCurvePublicNumbers(_integer(raw["x"]), _integer(raw["y"]), curve)
-    if "d" not in raw:
+def _ec_jwk(jwk: Mapping[str, Any]) -> Imported:
+    curve = EC_CURVES[jwk["crv"]]
+    public = ec.EllipticCurvePublicNumbers(_decode_integer(jwk["x"]), _decode_integer(jwk["y"]), curve)
+    if "d" not in jwk:
         return import_public(public.public_key())
-    return import_private(ec.EllipticCurvePrivateNumbers(_integer(raw["d"]), public).private_key())
+    return import_private(ec.EllipticCurvePrivateNumbers(_decode_integer(jwk["d"]), public).private_key())
 
 
-def _base64(text: str) -> bytes:
+def _decode_base64url(text: str) -> bytes:
     data = from_base64(text)
     if not data:
         raise ValueError("a value is not base64url")
     return data
 
 
-def _integer(text: str) -> int:
-    return int.from_bytes(_base64(text))
+def _decode_integer(text: str) -> int:
+    return int.from_bytes(_decode_base64url(text))
 
 
-def _url(data: bytes) -> str:
+def _encode_base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

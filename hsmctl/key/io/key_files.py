@@ -1,6 +1,9 @@
-"""Conversion between key files and PKCS#11 attributes, with `cryptography`.
+"""Converts between key files and PKCS#11 attributes, with `cryptography`.
 
-Nothing is guessed: raw bytes are read as a key only if the caller names the type.
+`KeyFormats` is what the key commands and services call. It parses a file into an `Imported`, which holds a PKCS#11
+template, and encodes a token's public values for export. It also has the few local cryptographic steps that imports and
+signatures need. `kind` is the value of --kind. Nothing is guessed: raw bytes are read as a key only if `kind` names its
+type.
 """
 
 from __future__ import annotations
@@ -42,11 +45,11 @@ from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Peer
 
 _LENGTHS = {"aes": AES_BYTES, "generic": (), "ed25519": (CURVE25519_BYTES,), "x25519": (CURVE25519_BYTES,)}
-"""The kinds of keys that can be plain bytes, and their lengths."""
+"""The kinds of keys that can be plain bytes, with their valid lengths; empty if no length is fixed."""
 _CONTENTS = {"private": Content.PRIVATE, "public": Content.PUBLIC, "certificate": Content.CERTIFICATE}
-"""The kinds that choose one object of a file."""
-_SHORTEST_RECIPIENT = 2048
-"""Bits of an RSA key (NIST SP 800-131A)."""
+"""The values of --kind that select one object of a file."""
+_MIN_RECIPIENT_BITS = 2048
+"""The smallest RSA key that may wrap a key for a partner (NIST SP 800-131A)."""
 
 
 class KeyFormats:
@@ -55,10 +58,16 @@ class KeyFormats:
     def parse(
         self, data: bytes, kind: str, passphrase: Callable[[], Secret], *, encoding: str = "auto", kid: str = ""
     ) -> Imported:
-        """The one key or certificate in a file, or the one of this kind. A private key brings its certificates.
+        """Parse the only key or certificate in a file, or the only one of this `kind`.
 
-        Raises:
-            UsageError: The file holds something else or several objects, or the passphrase is wrong.
+        With `kind` "auto", a private key is returned together with its certificates.
+
+        Raises UsageError if the file holds something else or several objects, or the passphrase is wrong.
+
+        Args:
+            passphrase: Called only if the file is encrypted.
+            encoding: How a key of plain bytes is written, such as "hex".
+            kid: The key to take from a JWK set.
         """
         if encoding != "auto" and kind not in _LENGTHS:
             raise UsageError("--encoding", "it applies only to raw keys", "give their type with --kind")
@@ -66,7 +75,7 @@ class KeyFormats:
         if encoding == "auto":
             parts = file_parts(data)
         if parts and parts[0].content is Content.JSON:
-            return _of_kind(parse_jwk(parts[0].data, kid, kind), kind)
+            return _require_kind(parse_jwk(parts[0].data, kid, kind), kind)
         if kid:
             raise UsageError("--kid", "the file is not a JWK set", "omit it")
         if kind in _LENGTHS and not parts:
@@ -77,19 +86,18 @@ class KeyFormats:
         parts = _opened(parts, passphrase)
         if kind == "auto" and _is_key_with_certificates(parts):
             key = parse_private(_only_part(parts, "private").data, passphrase)
-            return _with_certificates(key, [part.data for part in parts if part.content is Content.CERTIFICATE])
+            return _attach_certificates(key, [part.data for part in parts if part.content is Content.CERTIFICATE])
         part = _only_part(parts, kind)
         if part.content is Content.CERTIFICATE:
-            return _of_kind(parse_certificate(part.data), kind)
+            return _require_kind(parse_certificate(part.data), kind)
         if part.content is Content.PUBLIC:
-            return _of_kind(import_public(load_public_key(part.data)), kind)
-        return _of_kind(parse_private(part.data, passphrase), kind)
+            return _require_kind(import_public(load_public_key(part.data)), kind)
+        return _require_kind(parse_private(part.data, passphrase), kind)
 
     def certificates(self, data: bytes, passphrase: Callable[[], Secret] | None = None) -> list[Imported]:
-        """The certificates in a file, whatever else it holds.
+        """Parse the certificates in a file, and ignore its other objects. A keystore is opened only with `passphrase`.
 
-        Raises:
-            UsageError: There is none, or one is damaged.
+        Raises UsageError if there is no certificate, or one is damaged.
         """
         parts = file_parts(data)
         if passphrase:
@@ -105,40 +113,41 @@ class KeyFormats:
         return certificates
 
     def with_issuers(self, certificate: Imported, others: Sequence[Imported], now: datetime) -> Imported:
-        """The certificate with its chain, as far as the other certificates of its file have that."""
+        """Return the certificate with its chain attached, as far as `others` contain that chain."""
         by_der = {bytes(other.template["value"]): other for other in (certificate, *others)}
         chain = chain_of(bytes(certificate.template["value"]), list(by_der), now)
         return replace(certificate, certificates=tuple(by_der[der] for der in chain))
 
     def leaves(self, certificates: Sequence[Imported]) -> list[Imported]:
-        """The certificates of a file that have issued none of its others."""
+        """Return the certificates that have issued none of the others."""
         by_der = {bytes(certificate.template["value"]): certificate for certificate in certificates}
         return [by_der[der] for der in leaves_of(list(by_der))]
 
     def public(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
-        """A token's public key or certificate in a file format.
+        """Encode a token's public key or certificate as pem, der or ssh; `values` are its public attributes.
 
-        Raises:
-            UsageError: The object does not exist in this format.
+        Raises UsageError if the object cannot be written in this format.
         """
         if key.identity.object_class is ObjectClass.CERTIFICATE:
-            return _encoded_certificate(values["value"], encoding)
+            return _encode_certificate(values["value"], encoding)
         if key.key_type == "ML-DSA" and encoding in ("pem", "der"):
             der = ml_dsa_public_key(values.get("value", b""))
             if encoding == "der":
                 return der
             return PemBlock("PUBLIC KEY", der).pem
-        return _encoded_key(public_key(key, values), encoding)
+        return _encode_key(public_key(key, values), encoding)
 
     def encoded(self, public: bytes, encoding: str) -> bytes:
-        """Convert a public key from DER to pem or ssh."""
-        return _encoded_key(load_public_key(public), encoding)
+        """Convert a public key from DER to the format pem, der or ssh."""
+        return _encode_key(load_public_key(public), encoding)
 
     def raw_signature(self, der: bytes, size: int = 0) -> bytes:
         """Convert an ECDSA signature from ASN.1 to r and s, one after the other.
 
-        Raises:
-            UsageError: The data is not such a signature.
+        Raises UsageError if the data is not such a signature.
+
+        Args:
+            size: The length of each number in bytes; 0 for the length of the longer one.
         """
         try:
             numbers = decode_dss_signature(der)
@@ -155,10 +164,9 @@ class KeyFormats:
         return encode_dss_signature(int.from_bytes(raw[:half]), int.from_bytes(raw[half:]))
 
     def peer(self, data: bytes) -> Peer:
-        """The point of the other party's public key, for key agreement.
+        """Parse the other party's public key for ECDH, and return its point, secret size and curve.
 
-        Raises:
-            UsageError: The file holds no public key for ECDH.
+        Raises UsageError if the file holds no public key for ECDH.
         """
         public = _peer_key(file_parts(data), "--peer their-public.pem")
         if isinstance(public, x25519.X25519PublicKey):
@@ -171,18 +179,17 @@ class KeyFormats:
         return Peer(point, (public.curve.key_size + 7) // 8, EC_NAMES.get(public.curve.name, public.curve.name))
 
     def recipient(self, data: bytes) -> Imported:
-        """The public key of a partner, for wrapping.
+        """Parse the RSA public key of a partner for whom a key is to be wrapped.
 
-        Raises:
-            UsageError: The file holds no single public key, or none that can wrap.
+        Raises UsageError if the file holds no single public key, or none that can wrap.
         """
         public = _peer_key(file_parts(data), "give a file with only the partner's public key, certificate or JWK")
         imported = import_public(public)
         what = f"cannot wrap for an {imported.says} key"
-        hint = f"ask the partner for an RSA key of {_SHORTEST_RECIPIENT} bits or more"
+        hint = f"ask the partner for an RSA key of {_MIN_RECIPIENT_BITS} bits or more"
         if not isinstance(public, rsa.RSAPublicKey):
             raise UsageError(what, "RSA is the only type of public key that CloudHSM wraps with", hint)
-        if public.key_size < _SHORTEST_RECIPIENT:
+        if public.key_size < _MIN_RECIPIENT_BITS:
             raise UsageError(what, "it is too short to protect a key", hint)
         return imported
 
@@ -191,7 +198,10 @@ class KeyFormats:
         return keywrap.aes_key_unwrap_with_padding(key, wrapped)
 
     def seal(self, modulus: bytes, exponent: bytes, hash_name: str, data: bytes) -> tuple[bytes, bytes]:
-        """Wrap data under a new AES-256 key (RFC 5649), and that key under RSA-OAEP."""
+        """Wrap `data` for the holder of an RSA key, with a new AES-256 key.
+
+        Return the AES key under RSA-OAEP, and the data under the AES key (RFC 5649).
+        """
         public = rsa.RSAPublicNumbers(int.from_bytes(exponent), int.from_bytes(modulus)).public_key()
         digest: hashes.HashAlgorithm = hashes.SHA1() if hash_name == "sha1" else hashes.SHA256()  # noqa: S303 - OAEP
         aes_key = os.urandom(32)
@@ -200,7 +210,7 @@ class KeyFormats:
 
 
 def _opened(parts: list[FilePart], passphrase: Callable[[], Secret]) -> list[FilePart]:
-    """The parts, with the content of a keystore in its place."""
+    """Return the parts, with each PKCS#12 keystore replaced by its key and certificates."""
     contents = []
     for part in parts:
         if part.content is Content.PKCS12:
@@ -215,15 +225,17 @@ def _is_key_with_certificates(parts: list[FilePart]) -> bool:
     return contents.count(Content.PRIVATE) == 1 and set(contents) == {Content.PRIVATE, Content.CERTIFICATE}
 
 
-def _with_certificates(key: Imported, certificates: list[bytes]) -> Imported:
-    """The key with its latest certificate and the issuers of that, in whichever order the file has them."""
+def _attach_certificates(key: Imported, certificates: list[bytes]) -> Imported:
+    """Attach to a key its certificate that expires last, and that one's issuers, in chain order."""
     parsed = {der: parse_certificate(der) for der in certificates}
     loaded = {x509.load_der_x509_certificate(der): imported for der, imported in parsed.items()}
-    own = [certificate for certificate, imported in loaded.items() if imported.public_key == key.public_key]
-    if not own:
+    key_certificates = [
+        certificate for certificate, imported in loaded.items() if imported.public_key == key.public_key
+    ]
+    if not key_certificates:
         why = f"the file holds {counted(len(loaded), 'certificate')}, 1 private key; no certificate is for that key"
         raise UsageError("cannot import the key with its certificate", why, "to import only the key: --kind private")
-    latest = max(own, key=lambda certificate: certificate.not_valid_after_utc)
+    latest = max(key_certificates, key=lambda certificate: certificate.not_valid_after_utc)
     chain = CertificateChain.of(latest, list(loaded), latest.not_valid_before_utc)
     warning = ""
     if chain.unused:
@@ -239,15 +251,15 @@ def _only_part(parts: list[FilePart], kind: str) -> FilePart:
         why = "it is not PEM, complete DER, PKCS#12, JWK or an OpenSSH key"
         raise UsageError("cannot read the key", why, "for raw bytes, hex or base64, give the type with --kind")
     objects = (part for part in parts if part.content is not Content.PARAMETERS)
-    chosen = [part for part in objects if part.content is _CONTENTS.get(kind, part.content)]
-    if len(chosen) == 1 and chosen[0].content in _CONTENTS.values():
-        return chosen[0]
+    candidates = [part for part in objects if part.content is _CONTENTS.get(kind, part.content)]
+    if len(candidates) == 1 and candidates[0].content in _CONTENTS.values():
+        return candidates[0]
     raise wrong_content(
-        "cannot import a single key or certificate", parts, _way_to_import([part.content for part in chosen])
+        "cannot import a single key or certificate", parts, _import_hint([part.content for part in candidates])
     )
 
 
-def _way_to_import(contents: list[str]) -> str:
+def _import_hint(contents: list[str]) -> str:
     if contents.count(Content.PRIVATE) == 1:
         return "to import only the key: --kind private"
     if Content.REQUEST in contents:
@@ -261,8 +273,8 @@ def _way_to_import(contents: list[str]) -> str:
     return "check the file and --kind"
 
 
-def _of_kind(imported: Imported, kind: str) -> Imported:
-    """The object, if it is what `--kind` says."""
+def _require_kind(imported: Imported, kind: str) -> Imported:
+    """Return the object, or raise UsageError if it is not what --kind says."""
     algorithm = "" if imported.object_class is ObjectClass.CERTIFICATE else imported.says.lower()
     if kind != "auto" and not imported.object_class.startswith(kind) and not algorithm.startswith(kind):
         raise UsageError(f"--kind {kind}", f"the file holds a {imported.object_class}, {imported.says}", "omit it")
@@ -270,7 +282,7 @@ def _of_kind(imported: Imported, kind: str) -> Imported:
 
 
 def _peer_key(parts: list[FilePart], hint: str) -> PublicKey:
-    """The public key of a file that holds one public key, certificate or JWK."""
+    """Return the public key of a file that holds exactly one public key, certificate or JWK."""
     match parts:
         case [FilePart(Content.PUBLIC, data)]:
             return load_public_key(data)
@@ -283,21 +295,21 @@ def _peer_key(parts: list[FilePart], hint: str) -> PublicKey:
     raise wrong_content("cannot read the other party's public key", parts, hint)
 
 
-def _encoded_key(public: PublicKey, encoding: str) -> bytes:
+def _encode_key(public: PublicKey, encoding: str) -> bytes:
     if encoding == "ssh":
-        return _ssh(public)
+        return _encode_openssh(public)
     file_encoding = Encoding.PEM if encoding == "pem" else Encoding.DER
     return public.public_bytes(file_encoding, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _ssh(public: PublicKey) -> bytes:
+def _encode_openssh(public: PublicKey) -> bytes:
     try:
         return public.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) + b"\n"
     except (ValueError, UnsupportedAlgorithm) as error:
         raise UsageError("cannot write the key in SSH format", str(error), "--format pem") from error
 
 
-def _encoded_certificate(der: bytes, encoding: str) -> bytes:
+def _encode_certificate(der: bytes, encoding: str) -> bytes:
     if encoding == "der":
         return der
     if encoding != "pem":

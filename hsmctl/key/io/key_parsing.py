@@ -1,4 +1,9 @@
-"""Conversion of key and certificate files to PKCS#11 attributes: PEM, DER, PKCS#8, and raw bytes of a given type."""
+"""Converts single keys and certificates to the PKCS#11 templates with which a token creates them.
+
+`key_files.py` and `jwk.py` call this with raw bytes, DER, or key objects of `cryptography`. Each function returns an
+`Imported`: the template, a description (`says`), and for a secret the bytes to wrap if the token refuses plain values
+(`wrapped_form`). The numbers in `class` are PKCS#11's: 1 certificate, 2 public, 3 private and 4 secret key.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +27,14 @@ _GENERIC = 0x10
 _AES = 0x1F
 AES_BYTES = (16, 24, 32)
 """Valid lengths of AES keys."""
-_GENERIC_MOST = 800
+_MAX_SECRET_BYTES = 800
 CURVE25519_BYTES = 32
 
 
 def parse_secret(data: bytes, kind: str) -> Imported:
-    """Raw bytes as a secret key.
+    """Convert raw bytes to a secret key; `kind` is "aes" or "generic".
 
-    Raises:
-        UsageError: The type does not allow this length.
+    Raises UsageError if the type does not allow this length.
     """
     if kind == "aes" and len(data) not in AES_BYTES:
         raise UsageError(
@@ -38,9 +42,9 @@ def parse_secret(data: bytes, kind: str) -> Imported:
             "an AES key has 16, 24 or 32 bytes",
             "for an HMAC key: --kind generic",
         )
-    if not 1 <= len(data) <= _GENERIC_MOST:
+    if not 1 <= len(data) <= _MAX_SECRET_BYTES:
         raise UsageError(
-            f"invalid secret of {len(data)} bytes", f"a secret has 1 to {_GENERIC_MOST} bytes", "check the file"
+            f"invalid secret of {len(data)} bytes", f"a secret has 1 to {_MAX_SECRET_BYTES} bytes", "check the file"
         )
     if kind == "aes":
         key_type = _AES
@@ -77,12 +81,12 @@ def parse_certificate(der: bytes) -> Imported:
         UsageError: It is damaged.
     """
     try:
-        return _certificate(x509.load_der_x509_certificate(der))
+        return _import_certificate(x509.load_der_x509_certificate(der))
     except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
         raise UsageError("cannot read the certificate", "it is damaged", "check it: openssl x509 -in FILE") from error
 
 
-def _certificate(certificate: x509.Certificate) -> Imported:
+def _import_certificate(certificate: x509.Certificate) -> Imported:
     template: Values = {
         "class": 1,
         "certificate_type": 0,
@@ -100,10 +104,9 @@ def _certificate(certificate: x509.Certificate) -> Imported:
 
 
 def parse_private(data: bytes, passphrase: Callable[[], Secret]) -> Imported:
-    """The private key in a `FilePart`.
+    """Parse a private key in PEM, DER or OpenSSH format; `passphrase` is called only if it is encrypted.
 
-    Raises:
-        UsageError: The file is damaged, the passphrase is wrong, or tokens do not support the key.
+    Raises UsageError if the key is damaged, the passphrase is wrong, or tokens do not support the key.
     """
     loaded = load_private_key(data, passphrase)
     if not isinstance(loaded, PrivateKey):
@@ -121,7 +124,10 @@ def import_public(public: PublicKey) -> Imported:
     """
     values, algorithm = public_values(public)
     return Imported(
-        object_class=ObjectClass.PUBLIC, says=algorithm, template={"class": 2, **values}, public_key=_der(public)
+        object_class=ObjectClass.PUBLIC,
+        says=algorithm,
+        template={"class": 2, **values},
+        public_key=_public_key_der(public),
     )
 
 
@@ -159,12 +165,12 @@ def import_private(private: PrivateKey) -> Imported:
         says=algorithm,
         template={"class": 3, **values},
         wrapped_form=pkcs8,
-        public_key=_der(private.public_key()),
+        public_key=_public_key_der(private.public_key()),
         public=public,
     )
 
 
-def _der(public: PublicKey) -> bytes:
+def _public_key_der(public: PublicKey) -> bytes:
     return public.public_bytes(Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 

@@ -1,4 +1,9 @@
-"""Opens private keys and PKCS#12 keystores, and tells a wrong passphrase from a damaged file."""
+"""Decrypts and loads private keys and PKCS#12 keystores for `key import`.
+
+The input is one object of a file, as `file_formats.py` has split it. The errors tell a wrong passphrase from a damaged
+file where that is possible. Keys that are restricted to RSA-PSS are refused, because a PKCS#11 import would silently
+drop that restriction.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +28,15 @@ from hsmctl.key.io.public_keys import pss_only_error, refuse_pss_only
 
 _logger = logging.getLogger(__name__)
 _KEY_BAG = bytes.fromhex("060b2a864886f70d010c0a0102")
-"""The object identifier in front of each key of a PKCS#12 keystore; `cryptography` returns only the first key."""
-_CHECK = "check it: openssl pkey -noout -check -in FILE"
+"""The object identifier in front of each key of a PKCS#12 keystore. It is used to count the keys, because
+`cryptography` returns only the first."""
+_CHECK_HINT = "check it: openssl pkey -noout -check -in FILE"
 
 
 def load_private_key(data: bytes, passphrase: Callable[[], Secret]) -> object:
-    """The key in a `FilePart`; the passphrase is asked for only if it is encrypted.
+    """Load a private key in PEM, DER or OpenSSH format; `passphrase` is called only if it is encrypted.
 
-    Raises:
-        UsageError: The key is damaged or not supported, or the passphrase is wrong.
+    Raises UsageError if the key is damaged or not supported, or the passphrase is wrong.
     """
     refuse_pss_only(data)
     try:
@@ -40,14 +45,13 @@ def load_private_key(data: bytes, passphrase: Callable[[], Secret]) -> object:
         return _decrypt(data, passphrase().reveal().encode())
     except ValueError as error:
         why = "it is damaged, has more than two primes, or only refers to a key in CloudHSM (reference PEM)"
-        raise UsageError("cannot read the private key", why, _CHECK) from error
+        raise UsageError("cannot read the private key", why, _CHECK_HINT) from error
 
 
 def open_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> list[FilePart]:
-    """The private key and the certificates in a keystore.
+    """Return the certificates and the private key of a keystore, as unencrypted DER.
 
-    Raises:
-        UsageError: The passphrase is wrong, or there are several keys.
+    Raises UsageError if the passphrase is wrong, or there are several keys.
     """
     store = _load_pkcs12(data, passphrase)
     if store.cert and store.cert.certificate.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
@@ -87,16 +91,16 @@ def _load(data: bytes, password: bytes | None) -> object:
     except UnsupportedAlgorithm as error:
         raise UsageError("unsupported private key", str(error), "use RSA, EC, Ed25519 or X25519") from error
     except InternalError as error:  # OpenSSL refuses the value, such as one of the wrong length
-        raise UsageError("cannot read the private key", "it is damaged", _CHECK) from error
+        raise UsageError("cannot read the private key", "it is damaged", _CHECK_HINT) from error
 
 
 def _decrypt(data: bytes, password: bytes) -> object:
     try:
         key = _load(data, password)
     except (InvalidTag, TypeError, ValueError) as error:
-        raise UsageError("cannot decrypt the private key", "the passphrase is wrong", _CHECK) from error
+        raise UsageError("cannot decrypt the private key", "the passphrase is wrong", _CHECK_HINT) from error
     if isinstance(key, rsa.RSAPrivateKey) and not data.startswith(b"-----"):
-        plain = _decrypted_pkcs8(data, password)
+        plain = _decrypt_pkcs8(data, password)
         refuse_pss_only(plain)
         if not plain:
             _logger.warning(
@@ -106,8 +110,11 @@ def _decrypt(data: bytes, password: bytes) -> object:
     return key
 
 
-def _decrypted_pkcs8(der: bytes, password: bytes) -> bytes:
-    """The plain form of a key under PBKDF2, else nothing: `cryptography` drops a restriction to PSS without notice."""
+def _decrypt_pkcs8(der: bytes, password: bytes) -> bytes:
+    """Decrypt a PKCS#8 key that is protected with PBKDF2; return empty bytes for any other scheme.
+
+    The plain DER shows a restriction to RSA-PSS, which `cryptography` drops without notice.
+    """
     from asn1crypto.keys import EncryptedPrivateKeyInfo
 
     try:

@@ -1,4 +1,8 @@
-"""Conversion of public keys between PKCS#11 attributes and `cryptography` objects."""
+"""Converts public keys between PKCS#11 attributes and `cryptography` objects, and uses them locally.
+
+Imports and exports need the conversions. The services also use this file to verify a token's signatures and to encrypt
+with RSA, neither of which needs the token.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +40,7 @@ EC_CURVES: Mapping[str, ec.EllipticCurve] = {
 EC_NAMES = {curve.name: name for name, curve in EC_CURVES.items()}
 """The usual curve names, by the names that `cryptography` uses."""
 _PARAMS = {name: bytes.fromhex(der) for der, name in CURVES.items()}
+"""The value of CKA_EC_PARAMS, by curve name."""
 _EDWARDS_BYTES = 32
 _ML_DSA = {1312: 17, 1952: 18, 2592: 19}
 """The last arc of the object identifiers of ML-DSA-44, -65 and -87, by the length of their public keys."""
@@ -100,7 +105,7 @@ def refuse_pss_only(der: bytes) -> None:
 
 
 def pss_only_error() -> UsageError:
-    """The error for a key that may only make PSS signatures."""
+    """Return the error that refuses a key that may only make PSS signatures."""
     why = "PKCS#11 import cannot keep its restriction to PSS signatures"
     return UsageError(
         "cannot import this RSA-PSS key",
@@ -111,7 +116,7 @@ def pss_only_error() -> UsageError:
 
 
 def public_values(public: PublicKey) -> tuple[Values, str]:
-    """The PKCS#11 attributes of a public key, and the name of its algorithm."""
+    """Return the PKCS#11 attributes of a public key, and the name of its algorithm."""
     if isinstance(public, rsa.RSAPublicKey):
         numbers = public.public_numbers()
         values: Values = {
@@ -145,15 +150,16 @@ def _octet_string(data: bytes) -> bytes:
 
 
 def number_bytes(value: int) -> bytes:
-    """A number as big-endian bytes without leading zeros, the form that PKCS#11 and JWK use."""
+    """Encode a number as big-endian bytes without leading zeros, the form that PKCS#11 and JWK use."""
     return value.to_bytes((value.bit_length() + 7) // 8)
 
 
 def ml_dsa_public_key(value: bytes) -> bytes:
-    """The SubjectPublicKeyInfo (RFC 9881) for the CKA_VALUE of a public ML-DSA key, which may already be one.
+    """Return the SubjectPublicKeyInfo (RFC 9881) for the CKA_VALUE of a public ML-DSA key.
 
-    Raises:
-        UsageError: The value has no length of FIPS 204.
+    The value may be the raw key or already a SubjectPublicKeyInfo.
+
+    Raises UsageError if its length is none of those in FIPS 204.
     """
     for size, last_arc in _ML_DSA.items():
         algorithm = bytes.fromhex("300b06096086480165030403") + bytes([last_arc])
@@ -172,7 +178,7 @@ HASH_CLASSES: Mapping[str, Callable[[], hashes.HashAlgorithm]] = {
 
 
 def signed_by(public: object, data: bytes, signature: bytes, hash_name: str) -> bool:
-    """Whether a signature in the format of X.509 is valid."""
+    """Return whether `signature` over `data` is valid, in the format of X.509 (ECDSA in ASN.1)."""
     try:
         if isinstance(public, rsa.RSAPublicKey):
             public.verify(signature, data, padding.PKCS1v15(), HASH_CLASSES[hash_name]())
@@ -188,7 +194,11 @@ def signed_by(public: object, data: bytes, signature: bytes, hash_name: str) -> 
 
 
 def verified(public_der: bytes, signing: Signing, signed_input: bytes, signature: bytes) -> bool:
-    """Whether a signature is valid; its input and its format are those that a token takes."""
+    """Return whether a signature in a token's format (ECDSA as raw r and s) is valid.
+
+    Args:
+        signed_input: What the token was given: the digest or DigestInfo for RSA and ECDSA, the data for Ed25519.
+    """
     public = load_public_key(public_der)
     if not isinstance(public, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
         return signed_by(public, signed_input, signature, "")

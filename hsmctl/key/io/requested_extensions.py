@@ -1,4 +1,8 @@
-"""What a certificate signing request asks for, and which of that an issued certificate lacks."""
+"""Compares the extensions that a certificate signing request asks for with those that `key issue` grants.
+
+hsmctl does not copy a request's extensions: the operator's --for options, called *purposes*, decide what a certificate
+permits. `issuing.py` uses this file to warn about what was left out, and to suggest the matching options.
+"""
 
 from __future__ import annotations
 
@@ -54,28 +58,35 @@ def purpose_options(purposes: Sequence[CertificateProfile]) -> str:
 
 
 def omission_warnings(
-    request: x509.CertificateSigningRequest, certificate: x509.Certificate, given: Sequence[CertificateProfile]
+    request: x509.CertificateSigningRequest, certificate: x509.Certificate, granted: Sequence[CertificateProfile]
 ) -> Iterator[str]:
-    """Warn of what a request asks for and its certificate lacks; `given` are the purposes of the certificate."""
+    """Yield warnings about what a request asks for and its certificate lacks.
+
+    Args:
+        granted: The purposes with which the certificate was issued.
+    """
     requested = requested_purposes(request)
-    dropped = [purpose for purpose in requested if purpose not in given]
+    dropped = [purpose for purpose in requested if purpose not in granted]
     if dropped == [CertificateProfile.CA]:
-        yield f"the request asks for a CA certificate, but this is a {given[0]} certificate; --for ca issues a CA's"
+        yield f"the request asks for a CA certificate, but this is a {granted[0]} certificate; --for ca issues a CA's"
     elif dropped:
         yield (
             f"the request asks for {' and '.join(dropped)} use, which was left out; "
             f"to allow that, issue it with {purpose_options(requested)}"
         )
-    others = list(_dropped_extensions(request, certificate))
+    omitted = list(_dropped_extensions(request, certificate))
     if not dropped:  # key usages follow from the purposes
-        others += _dropped_key_usages(request, certificate)
-    if others:
-        yield f"the request asks for {', '.join(others)}, which hsmctl does not issue and left out"
+        omitted += _dropped_key_usages(request, certificate)
+    if omitted:
+        yield f"the request asks for {', '.join(omitted)}, which hsmctl does not issue and left out"
 
 
 def _dropped_extensions(request: x509.CertificateSigningRequest, certificate: x509.Certificate) -> Iterator[str]:
     """Yield the names of the requested extensions and extended key usages that no option gives."""
-    requested_oids = [*(extension(request, x509.ExtendedKeyUsage) or ()), *(asked.oid for asked in request.extensions)]
+    requested_oids = [
+        *(extension(request, x509.ExtendedKeyUsage) or ()),
+        *(requested.oid for requested in request.extensions),
+    ]
     known_oids = {*PURPOSE_OIDS.values(), ExtensionOID.EXTENDED_KEY_USAGE}
     known_oids.update(issued.oid for issued in certificate.extensions)
     for oid in requested_oids:

@@ -1,6 +1,7 @@
-"""Reads keys that are plain bytes, from binary files and from hexadecimal or base64 text.
+"""Reads a key that is plain bytes, for `key import`, from a binary file or from hex or base64 text.
 
-Text can also be the key itself. If a file has two readings, it is refused until the encoding is given.
+A text file can also be the key itself, like a password. A wrong guess would import another key without any error, so a
+file that can be read in two ways is refused until the operator gives --encoding.
 """
 
 from __future__ import annotations
@@ -11,15 +12,18 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64, from_hex, text_of
 from hsmctl.base.text_file import decoded
 
-_SHORTEST = 16
-"""Bytes from which text that can be decoded is probably an encoded key and not a word."""
+_MIN_ENCODED_KEY_BYTES = 16
+"""Text that decodes to at least this many bytes is probably an encoded key, not a word."""
 
 
 def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> bytes:
-    """The key in a file. `encoding` is raw, text, hex, base64 or auto; `lengths` are those that the type allows.
+    """Return the key's bytes from the content of a file.
 
-    Raises:
-        UsageError: The file does not have this encoding, or it could have several.
+    Raises UsageError if the file does not have this encoding, or could have several.
+
+    Args:
+        encoding: "raw", "text", "hex", "base64" or "auto".
+        lengths: The lengths that the key's type allows; empty for any.
     """
     if encoding == "raw":
         return data
@@ -29,7 +33,7 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
     if encoding == "auto":
         is_text = text.isascii() and "".join(text.split()).isprintable() and len(text) >= 4
         if is_text:
-            return _recognized(data, text, lengths)
+            return _detect_and_decode(data, text, lengths)
         return data
     secret = from_hex(text) if encoding == "hex" else from_base64(text)
     if not secret:
@@ -37,15 +41,16 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
     return secret
 
 
-def _recognized(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
+def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
+    """Decide whether a text file is hex, base64 or the key itself, and raise UsageError if that is ambiguous."""
     encoding = "hex"
     value = from_hex(text)
     if not value:
         encoding = "base64"
         value = from_base64(text)
-    is_bare = data == text.encode()
-    is_clear = encoding == "hex" or text.endswith("=")
-    if len(value) in lengths and (is_clear or len(text) not in lengths):
+    nothing_stripped = data == text.encode()
+    is_clearly_encoded = encoding == "hex" or text.endswith("=")
+    if len(value) in lengths and (is_clearly_encoded or len(text) not in lengths):
         return value
     if lengths and len(text) not in lengths:
         if value:
@@ -53,11 +58,11 @@ def _recognized(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
         else:
             why = "the file is text, but not hex or base64"
         raise UsageError("cannot read the key", why, f"such a key has {' or '.join(map(str, lengths))} bytes")
-    looks_encoded = len(value) >= _SHORTEST and (is_clear or not is_bare)
+    looks_encoded = len(value) >= _MIN_ENCODED_KEY_BYTES and (is_clearly_encoded or not nothing_stripped)
     if len(value) in lengths or looks_encoded:
         why = f"the file could be {encoding} for {len(value)} bytes, or a key of {len(text)} characters"
         raise UsageError("which encoding?", why, f"--encoding {encoding}, or --encoding text")
-    if not is_bare:
+    if not nothing_stripped:
         why = "the file is text with a newline, spaces or a byte-order mark, which may not be part of the key"
         raise UsageError("which encoding?", why, "--encoding text to strip them, or --encoding raw to use every byte")
     return data

@@ -1,7 +1,8 @@
-"""Signing keys for approvals and MFA in PEM files.
+"""Loads the private key with which a user signs quorum approvals and MFA logins from a PEM file.
 
-The digest of a token is signed as it is: RSA PKCS#1 v1.5 over an existing SHA-256 digest (user guide, token files).
-CloudHSM accepts only RSA-2048 keys.
+The result is a `SigningKey`: the public key, and a function that signs a SHA-256 digest. CloudHSM's quorum and MFA
+tokens already contain that digest, so it is not hashed again; RSA uses PKCS#1 v1.5 (user guide, token files). CloudHSM
+accepts only RSA-2048 keys. `place` is the path of the file.
 """
 
 from __future__ import annotations
@@ -26,26 +27,30 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.host.approval import SigningKey
 
 BITS = 2048
-_NEW_KEY = f"openssl genrsa -out NEW_FILE {BITS}"
+_NEW_KEY_HINT = f"openssl genrsa -out NEW_FILE {BITS}"
 
 
 class _Encrypted(Exception):
-    """A key file has a passphrase."""
+    """Raised instead of prompting when a key file needs a passphrase."""
 
 
 def open_key_file(place: str, passphrase: Callable[[], Secret], *, for_hsm: bool) -> SigningKey:
-    """Load the key of a PEM file. `passphrase` is called only if the file is encrypted."""
+    """Load the key of a PEM file. `passphrase` is called only if the file is encrypted.
+
+    Args:
+        for_hsm: Require an RSA-2048 key, as CloudHSM does. Otherwise any RSA or EC key is accepted.
+    """
     key = _parse_key(place, _read_private_file(Path(place)), passphrase)
     if for_hsm and not (isinstance(key, rsa.RSAPrivateKey) and key.key_size == BITS):
-        raise UsageError(place, f"CloudHSM accepts only RSA keys of {BITS} bits", _NEW_KEY)
+        raise UsageError(place, f"CloudHSM accepts only RSA keys of {BITS} bits", _NEW_KEY_HINT)
     if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
-        raise UsageError(place, "not an RSA or EC key", _NEW_KEY)
+        raise UsageError(place, "not an RSA or EC key", _NEW_KEY_HINT)
     public_pem = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-    return SigningKey(public_pem.decode(), partial(_signature, key))
+    return SigningKey(public_pem.decode(), partial(_sign_digest, key))
 
 
 def public_key_if_unencrypted(place: str) -> str | None:
-    """Return the public key of a key file for the HSMs, in PEM; None if that needs a passphrase."""
+    """Return the public key of an RSA-2048 key file as PEM; None if the file needs a passphrase."""
 
     def refuse_to_ask() -> Secret:
         raise _Encrypted
@@ -57,7 +62,7 @@ def public_key_if_unencrypted(place: str) -> str | None:
 
 
 def _read_private_file(path: Path) -> bytes:
-    """Read the file, if only its owner can read it."""
+    """Read a private key file; raise Denied if users other than its owner have access to it."""
     try:
         with path.open("rb") as stream:
             if stat.S_IMODE(os.fstat(stream.fileno()).st_mode) & 0o077:
@@ -76,12 +81,12 @@ def _parse_key(place: str, data: bytes, passphrase: Callable[[], Secret]) -> obj
         except TypeError:  # `cryptography` raises this if the key is encrypted
             return load_pem_private_key(data, passphrase().reveal().encode())
     except UnsupportedAlgorithm as error:
-        raise UsageError(place, str(error), _NEW_KEY) from error
+        raise UsageError(place, str(error), _NEW_KEY_HINT) from error
     except (InternalError, ValueError) as error:
         raise Denied(place, "not a private key, or the passphrase is wrong", "openssl pkey -noout -in FILE") from error
 
 
-def _signature(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey, digest: bytes) -> bytes:
+def _sign_digest(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey, digest: bytes) -> bytes:
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key.sign(digest, ec.ECDSA(Prehashed(SHA256())))
     return key.sign(digest, padding.PKCS1v15(), Prehashed(SHA256()))

@@ -1,4 +1,8 @@
-"""Distinguished names as people type them for OpenSSL, keytool and Windows."""
+"""Parses the value of --subject into an X.509 distinguished name.
+
+Operators copy names from OpenSSL, keytool and Windows, which differ in separators, quoting and attribute names. This
+file rewrites all those forms as strict RFC 4514, and lets `cryptography` parse that.
+"""
 
 from __future__ import annotations
 
@@ -38,32 +42,34 @@ _NAMES = {
     NameOID.UNSTRUCTURED_NAME: "unstructuredName",
     x509.ObjectIdentifier("2.5.4.13"): "description",
 }
+"""The accepted names of each attribute, separated by spaces; the first is shown in error messages."""
 _OIDS = {name.upper(): oid.dotted_string for oid, names in _NAMES.items() for name in names.split()}
 _EXAMPLE = "--subject CN=www.example.com,O=Example"
 
 
 def parse_subject(text: str) -> x509.Name:
-    """A name as RFC 4514 writes it, also with blanks and quoted values, or as OpenSSL's `/O=Example/CN=www`.
+    """Parse a name in RFC 4514 form, also with blanks and quoted values, or OpenSSL's `/O=Example/CN=www`.
 
     Attributes without a value are left out, as OpenSSL does; RFC 5280 does not allow them.
 
-    Raises:
-        UsageError: It has another form, an unknown attribute, or no value at all.
+    Raises UsageError if the name has another form, an unknown attribute, or no value at all.
     """
     separator = "/" if text.lstrip().startswith("/") else ","
-    parts = [part for part in _parts(text, separator) if part]
+    parts = [part for part in _rfc4514_parts(text, separator) if part]
     if text and not parts:
-        raise _invalid(text, "none of its attributes has a value")
+        raise _invalid_subject_error(text, "none of its attributes has a value")
     if separator == "/":
         parts.reverse()  # OpenSSL's form has the opposite order
     try:
         return x509.Name.from_rfc4514_string(",".join(parts))
     except ValueError as error:
-        raise _invalid(text, str(error) or "a backslash or # begins an invalid escape (RFC 4514)") from error
+        raise _invalid_subject_error(
+            text, str(error) or "a backslash or # begins an invalid escape (RFC 4514)"
+        ) from error
 
 
-def _parts(text: str, separator: str) -> Iterator[str]:
-    """The parts of a name in the form of RFC 4514. A plus sign joins two attributes only before NAME=."""
+def _rfc4514_parts(text: str, separator: str) -> Iterator[str]:
+    """Yield each component of a name in the form of RFC 4514. A plus sign joins attributes only before `NAME=`."""
     end = rf"{separator}|\+(?=\s*[\w.]+\s*=)|\Z"
     attribute = re.compile(rf'([^={separator}]*)=\s*(?:"((?:\\.|[^"\\])*)"\s*|((?:\\.|.)*?))({end})', re.DOTALL)
     rest = text
@@ -72,11 +78,13 @@ def _parts(text: str, separator: str) -> Iterator[str]:
         match = attribute.match(rest)
         if not match:
             why = f"'{rest.partition(separator)[0].strip()}' is not NAME=VALUE"
-            raise _invalid(text, f"{why}; put a value with '{separator}' in double quotes, or write \\{separator}")
+            raise _invalid_subject_error(
+                text, f"{why}; put a value with '{separator}' in double quotes, or write \\{separator}"
+            )
         name, quoted, plain, after = match.groups()
-        oid = _oid(text, name.strip())
+        oid = _attribute_oid(text, name.strip())
         typed_value = plain if quoted is None else quoted
-        if value := _escaped(typed_value, separator):
+        if value := _escape_value(typed_value, separator):
             joined.append(f"{oid}={value}")
         if after != "+":
             yield "+".join(joined)
@@ -84,34 +92,34 @@ def _parts(text: str, separator: str) -> Iterator[str]:
         rest = rest[match.end() :]
 
 
-def _oid(text: str, name: str) -> str:
+def _attribute_oid(text: str, name: str) -> str:
     number = name.upper().removeprefix("OID.")
     if re.fullmatch(r"[0-2](\.(0|[1-9][0-9]*))+", number):
         return number
     if name.upper() not in _OIDS:
         known_names = ", ".join(names.split()[0] for names in _NAMES.values())
-        raise _invalid(
+        raise _invalid_subject_error(
             text, f"the attribute '{name}' is unknown", f"give its OID, such as 2.5.4.41=VALUE, or: {known_names}"
         )
     return _OIDS[name.upper()]
 
 
-def _escaped(value: str, separator: str) -> str:
-    """A value without surrounding blanks, with the escapes that RFC 4514 requires."""
+def _escape_value(value: str, separator: str) -> str:
+    """Strip the blanks around a value, and add the escapes that RFC 4514 requires."""
     value = re.sub(r"(?<!\\)\s+\Z", "", value.lstrip())
-    value = re.sub(r'\\.|[,+;"<>]', _escape, value)
+    value = re.sub(r'\\.|[,+;"<>]', _escape_character, value)
     is_der = separator == "," and re.fullmatch(r"#([0-9A-Fa-f]{2})+", value)
     if value.startswith("#") and not is_der:
         return f"\\{value}"
     return value
 
 
-def _escape(match: re.Match[str]) -> str:
-    """A special character with one backslash before it; a slash needs none in RFC 4514."""
+def _escape_character(match: re.Match[str]) -> str:
+    """Return a special character with exactly one backslash before it; a slash needs none in RFC 4514."""
     if match[0] == "\\/":
         return "/"
     return match[0].rjust(2, "\\")
 
 
-def _invalid(text: str, why: str, fix: str = _EXAMPLE) -> UsageError:
+def _invalid_subject_error(text: str, why: str, fix: str = _EXAMPLE) -> UsageError:
     return UsageError(f"invalid subject {text}", why, fix)

@@ -1,6 +1,7 @@
-"""Keys on a token as key objects of `cryptography`, which signs X.509 objects with any object of its key classes.
+"""Adapts a key on a token to the private key classes of `cryptography`, so that it can sign X.509 objects.
 
-They pass the data to the token and hold no private value.
+The certificate builders of `cryptography` accept any subclass of its key classes. The adapters here hold no private
+value: they pass the data to `sign`, a function that has the token sign, and verify each signature with the public key.
 """
 
 from __future__ import annotations
@@ -17,10 +18,9 @@ from hsmctl.token.rules.key_data import Sign
 
 
 def key_on_token(public: bytes, sign: Sign) -> SigningKeyOnToken:
-    """The key that `sign` uses; each signature is verified with `public`, DER.
+    """Return a private key object that signs with `sign`; `public` is its public key as DER.
 
-    Raises:
-        UsageError: Keys of this type do not sign certificates.
+    Raises UsageError if keys of this type cannot sign certificates.
     """
     loaded = load_public_key(public)
     if isinstance(loaded, rsa.RSAPublicKey):
@@ -37,7 +37,7 @@ def key_on_token(public: bytes, sign: Sign) -> SigningKeyOnToken:
 
 
 class _SignOnlyKey:
-    """The key methods that a token's key does not support here."""
+    """The base of the adapters: signs through the token, and refuses every other private key operation."""
 
     def __init__(self, public: Any, sign: Sign) -> None:  # noqa: ANN401 - each key class has its own public class
         self._public = public
@@ -107,7 +107,7 @@ SigningKeyOnToken = _RsaKey | _EcKey | _EdwardsKey
 
 
 def signature_hash(key: SigningKeyOnToken, name: str = "") -> Any:  # noqa: ANN401 - cryptography's union has no name
-    """The hash of this name, by default one that fits the key; None for Ed25519, which has its own."""
+    """Return the hash called `name`, by default one that fits the key; None for Ed25519, which has its own."""
     if isinstance(key, _EdwardsKey):
         return None
     if name:
@@ -116,14 +116,17 @@ def signature_hash(key: SigningKeyOnToken, name: str = "") -> Any:  # noqa: ANN4
 
 
 def own_signature_hash(key: SigningKeyOnToken, name: str) -> Any:  # noqa: ANN401 - as above
-    """As `signature_hash`, for a key's own request or certificate. Every CA takes SHA-256 with RSA of any size."""
+    """Return the hash for a key's own request or self-signed certificate.
+
+    Unlike in `signature_hash`, RSA keys of any size default to SHA-256, because every CA accepts that.
+    """
     if isinstance(key, _RsaKey):
         name = name or "sha256"
     return signature_hash(key, name)
 
 
 def _matching_hash(key: SigningKeyOnToken) -> hashes.SHA256 | hashes.SHA384 | hashes.SHA512:
-    """The hash that fits the key's strength: tokens differ in how they treat a digest longer than the curve."""
+    """Return the hash that fits the key's strength; tokens differ in how they treat a digest longer than the curve."""
     if isinstance(key, _EcKey) and key.key_size > 384:
         return hashes.SHA512()
     most_bits_for_sha256 = 256 if isinstance(key, _EcKey) else 2048

@@ -1,1 +1,1 @@
-"""Decisions and values of key: pure functions, standard library only."""
+"""The decisions and value types of the key services, as pure functions that use only the standard library."""

@@ -1,4 +1,9 @@
-"""The options of signatures and encryption. One that would have no effect on the algorithm is refused."""
+"""Holds the options of `key sign`, `key verify`, `key encrypt` and `key decrypt`, and turns them into mechanisms.
+
+The commands fill `SignatureOptions` or `CipherOptions` from the command line, and the services ask them for the PKCS#11
+mechanism. An option that would have no effect on the algorithm is refused rather than ignored. An empty or zero value
+means that the option was not given.
+"""
 
 from __future__ import annotations
 
@@ -19,20 +24,23 @@ class SignatureOptions:
     """How to make or verify a signature."""
 
     algorithm: str | None = None
+    """None for the default of the key's type."""
     digest: str = "sha256"
     prehashed: bool = False
+    """Whether the input is already the digest."""
     der: bool = False
+    """Whether an ECDSA signature is in ASN.1 instead of raw r and s."""
     salt: str = ""
     """For PSS: a number of bytes, `digest`, `max`, or to verify `auto`."""
     mgf: str = ""
+    """For PSS: the hash of MGF1; empty to use `digest`."""
     signers: tuple[ObjectClass, ...] = (ObjectClass.PRIVATE, ObjectClass.SECRET)
     """The classes of keys that may sign."""
 
     def method(self, key: Key) -> Signing:
-        """How this key signs.
+        """Return the algorithm, hash and mechanism with which `key` signs under these options.
 
-        Raises:
-            UsageError: An option does not fit the key's algorithm.
+        Raises UsageError if an option does not fit the key's algorithm.
         """
         signing = signing_method(key, self.algorithm, self.digest)
         if self.der and signing.algorithm != "ecdsa":
@@ -71,7 +79,9 @@ class CipherOptions:
     digest: str = "sha256"
     mgf: str = ""
     label: bytes = b""
+    """The label of RSA-OAEP."""
     local_padding: bool = False
+    """Whether OAEP's padding is computed on this machine instead of on the token."""
 
     def __post_init__(self) -> None:
         gcm = {"--aad": self.aad, "--iv-length": self.iv_length, "--tag-bits": self.tag_bits}
@@ -94,27 +104,27 @@ class CipherOptions:
 
     @property
     def iv_size(self) -> int:
-        """Bytes of an IV at the beginning of a file."""
+        """The length in bytes of the IV at the beginning of a file."""
         if self.iv_length:
             return self.iv_length
         return GCM_IV_BYTES if self.algorithm == "aes-gcm" else BLOCK
 
     def gcm(self, iv: bytes) -> Mechanism:
-        """The mechanism for AES-GCM."""
+        """Return the mechanism for AES-GCM with this IV."""
         return Mechanism(name="AES_GCM", iv=iv, aad=self.aad, tag_bits=self.tag_bits or 8 * GCM_TAG_BYTES)
 
     def rsa(self) -> Mechanism:
-        """The mechanism for RSA."""
+        """Return the mechanism for RSA, with PKCS#1 v1.5 or OAEP padding."""
         if self.algorithm == "rsa-pkcs":
             return Mechanism(name="RSA_PKCS")
         return Mechanism(name="RSA_PKCS_OAEP", hash=self.digest, mgf=self.mgf, label=self.label)
 
 
-def only_for(algorithms: tuple[str, ...], chosen: str, options: Mapping[str, object]) -> None:
-    """Raise UsageError if one of the options has a value, and another algorithm was chosen."""
+def only_for(algorithms: tuple[str, ...], algorithm: str, options: Mapping[str, object]) -> None:
+    """Raise UsageError if one of `options` has a value although `algorithm` is not among `algorithms`."""
     for option, value in options.items():
-        if value and chosen not in algorithms:
-            why = f"it is only for {', '.join(algorithms)}, not for {chosen}"
+        if value and algorithm not in algorithms:
+            why = f"it is only for {', '.join(algorithms)}, not for {algorithm}"
             raise UsageError(option, why, "omit it, or choose that algorithm")
 
 

@@ -1,4 +1,9 @@
-"""The keys of every crypto user of a cluster, or those of a token, and which are missing among them."""
+"""The result of listing the keys of all crypto users of a cluster, or all keys of a token.
+
+`AllKeyListings` builds an `AllKeys`; `key lint`, `key inventory` and `key list --all-users` read it. A user whose
+password is not stored cannot be listed, so the result has a *scope* that says whose keys it covers. Its `gap` is a
+`Doubt`: the reason why needed keys are missing, and the fix.
+"""
 
 from __future__ import annotations
 
@@ -19,19 +24,22 @@ class AllKeys:
 
     replica: Replica
     inventory: Inventory
-    """Its `user` is the token's own, with whom key commands log in."""
+    """The listed objects. Its `user` is the crypto user with whom key commands log in to the token."""
     scope: KeyScope | None = None
-    """None for a token that is no cluster: it has a single user."""
+    """Whose keys were listed; None for a token that is no cluster, which has a single user."""
     reports: Reports | Doubt | None = None
-    """What cloudhsm-cli says of the keys, or why it could not be asked; None for such a token."""
+    """What cloudhsm-cli reports about the keys, or why it could not be asked; None if the token is no cluster."""
     token_failure: str = ""
-    """Why cloudhsm-cli alone has listed the keys, and so no certificate."""
+    """Why the PKCS#11 listing failed, if only cloudhsm-cli listed the keys; certificates are then missing."""
     section: ClusterSection | None = None
-    """Where a hint puts the cluster's settings; None for the context itself."""
+    """The section of the settings that a suggested command changes for this cluster; None for the context."""
 
     @property
     def gap(self) -> Doubt | None:
-        """Say which keys are missing, and how to list them; None if the listing is enough, or one user was chosen."""
+        """Which needed keys are missing, and how to list them; None if none are.
+
+        Other users' keys are not needed if the operator chose one user.
+        """
         if self.inventory.gap:
             return Doubt(self.inventory.gap, UNREADABLE_FIX)
         if self.scope is None or self.scope.is_enough or self.replica.user:

@@ -1,6 +1,8 @@
-"""Checks of keys by the attributes in a listing.
+"""The checks of `key lint` that need only the attributes in a key listing: KY-01 to KY-06, KY-08 and KY-10.
 
-An attribute that the token does not report is neither true nor false. A rule that depends on it is unjudged, not kept.
+`lint.py` runs each `RuleCheck` on every key; the rules' texts are in `lint_rules.py`. A check returns `Broken` for a
+violation, `Doubt` if it cannot decide, and None if the key passes. An attribute that the token does not report
+(`key.unknown`) is neither true nor false, so a check that depends on it returns a `Doubt`.
 """
 
 from __future__ import annotations
@@ -17,16 +19,16 @@ from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, Purpose, possible_uses
 from hsmctl.token.rules.transport_name import PREFIX
 
 RuleCheckResult = Broken | Doubt | None
-"""The result of checking one key: a violation, a doubt, or None if the key keeps the rule."""
+"""The result of checking one key: a violation, a doubt, or None if the key passes."""
 
 SECRET_CLASSES = frozenset({ObjectClass.PRIVATE, ObjectClass.SECRET})
 """Classes with a secret value."""
 _ANY_KEY = SECRET_CLASSES | {ObjectClass.PUBLIC}
-_CONFLICTS = (("wrap", "decrypt"), ("unwrap", "encrypt"), ("sign", "decrypt"), ("sign", "unwrap"))
+_CONFLICTING_USES = (("wrap", "decrypt"), ("unwrap", "encrypt"), ("sign", "decrypt"), ("sign", "unwrap"))
 _APPROVED_CURVES = frozenset({"P-256", "P-384", "P-521", "P-224", "Ed25519"})
 _OBSOLETE = frozenset({"DES", "DES3", "DES2", "DSA", "DH", "SHA1-HMAC"})
 _HMACS = frozenset({"GENERIC", "SHA224-HMAC", "SHA256-HMAC", "SHA384-HMAC", "SHA512-HMAC"})
-_LEAST_BITS: Mapping[str, int] = {"RSA": 2048, **dict.fromkeys(_HMACS, 112)}
+_MIN_BITS: Mapping[str, int] = {"RSA": 2048, **dict.fromkeys(_HMACS, 112)}
 _CURVED = frozenset({"EC", "EDWARDS", "MONTGOMERY"})
 _ALWAYS_APPROVED = frozenset({"AES", "ML-DSA"})
 
@@ -41,13 +43,17 @@ class RuleCheck:
 
 
 def is_named_like_ca(key: Key) -> bool:
-    """Whether the label suggests a CA key."""
+    """Return whether a word of the key's label suggests a CA key."""
     words = text(key.identity.label).lower().replace("_", "-").replace(".", "-").replace(" ", "-").split("-")
     return bool({"ca", "root", "issuing", "authority"} & set(words))
 
 
 def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]]) -> RuleCheck:
-    """Keys without a label, and keys of the same class with the same label that one user sees."""
+    """Return the check for KY-08: a key needs a label that no other key of its class has for the same user.
+
+    Args:
+        users_of: Returns the crypto users who see a key.
+    """
     label_counts = Counter(
         (key.identity.object_class, key.identity.label, user) for key in keys for user in users_of(key)
     )
@@ -66,52 +72,55 @@ def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]])
     return RuleCheck(classes=_ANY_KEY, result_of=result_of)
 
 
-def _is_extractable(key: Key) -> RuleCheckResult:
-    if doubt := _unreported(key, "extractable"):
+def _check_not_extractable(key: Key) -> RuleCheckResult:
+    if doubt := _doubt_if_unreported(key, "extractable"):
         return doubt
     if "extractable" in key.attributes:
         return Broken("is extractable")
     return None
 
 
-def _was_outside_hsm(key: Key) -> RuleCheckResult:
+def _check_ca_key_origin(key: Key) -> RuleCheckResult:
     if not is_named_like_ca(key):
         return None
-    violations = [violation for name, violation in _ORIGIN.items() if name not in key.attributes | key.unknown]
+    violations = [
+        violation for name, violation in _ORIGIN_VIOLATIONS.items() if name not in key.attributes | key.unknown
+    ]
     if violations:
         return Broken(", ".join(violations))
-    return _unreported(key, *_ORIGIN)
+    return _doubt_if_unreported(key, *_ORIGIN_VIOLATIONS)
 
 
-_ORIGIN = {
+_ORIGIN_VIOLATIONS = {
     "local": "was not created on the HSM",
     "always_sensitive": "has not always been sensitive",
     "never_extractable": "was once extractable",
 }
+"""The attributes that prove that a key never left the HSM, each with the violation if it is false."""
 
 
-def _any_key_can_wrap(key: Key) -> RuleCheckResult:
+def _check_wrap_with_trusted(key: Key) -> RuleCheckResult:
     if "extractable" not in key.attributes or "wrap_with_trusted" in key.attributes:
-        return _unreported(key, "extractable")
-    return _unreported(key, "wrap_with_trusted") or Broken("can be wrapped by any wrapping key")
+        return _doubt_if_unreported(key, "extractable")
+    return _doubt_if_unreported(key, "wrap_with_trusted") or Broken("can be wrapped by any wrapping key")
 
 
-def _is_trusted_and_extractable(key: Key) -> RuleCheckResult:
+def _check_trusted_not_extractable(key: Key) -> RuleCheckResult:
     if {"trusted", "extractable"} <= key.attributes:
         return Broken("is trusted and extractable")
     lacks_either = any(name not in key.attributes | key.unknown for name in ("trusted", "extractable"))
     if lacks_either:
         return None
-    return _unreported(key, "trusted", "extractable")
+    return _doubt_if_unreported(key, "trusted", "extractable")
 
 
-def _is_weak(key: Key) -> RuleCheckResult:
+def _check_strength(key: Key) -> RuleCheckResult:
     kind = key.key_type
     if kind in _OBSOLETE:
         return Broken(f"is a {kind} key")
     if kind in _CURVED:
-        return _on_curve(key)
-    least_bits = _LEAST_BITS.get(kind)
+        return _check_curve(key)
+    least_bits = _MIN_BITS.get(kind)
     if least_bits is None:
         if kind in _ALWAYS_APPROVED:
             return None
@@ -127,7 +136,7 @@ def _is_weak(key: Key) -> RuleCheckResult:
     return None
 
 
-def _on_curve(key: Key) -> RuleCheckResult:
+def _check_curve(key: Key) -> RuleCheckResult:
     if not key.curve:
         return Doubt("its curve is unknown", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER))
     if key.curve in _APPROVED_CURVES:
@@ -135,18 +144,21 @@ def _on_curve(key: Key) -> RuleCheckResult:
     return Broken(f"uses the curve {key.curve}")
 
 
-def _combines_uses(key: Key) -> RuleCheckResult:
-    if pairs := [pair for pair in _CONFLICTS if {*pair} <= key.attributes]:
-        return _separate_uses(key, pairs)
+def _check_single_purpose(key: Key) -> RuleCheckResult:
+    if pairs := [pair for pair in _CONFLICTING_USES if {*pair} <= key.attributes]:
+        return _conflicting_uses_violation(key, pairs)
     possible = possible_uses(key.key_type, key.identity.object_class)
     suspected_uses = key.attributes | key.unknown & {*possible}
-    return _unreported(key, *sorted({name for pair in _CONFLICTS if {*pair} <= suspected_uses for name in pair}))
+    return _doubt_if_unreported(
+        key, *sorted({name for pair in _CONFLICTING_USES if {*pair} <= suspected_uses for name in pair})
+    )
 
 
-def _separate_uses(key: Key, pairs: Sequence[tuple[str, str]]) -> Broken:
-    """Advise moving one use of each pair to a second key.
+def _conflicting_uses_violation(key: Key, pairs: Sequence[tuple[str, str]]) -> Broken:
+    """Return the violation for conflicting uses, with advice on moving one use of each pair to a new key.
 
-    A secret key keeps reading what it has protected. A private key keeps signing, because certificates name it.
+    A secret key keeps decrypt and unwrap, to read what it has protected. A private key keeps sign, because certificates
+    refer to it.
     """
     kept_uses = {"sign"} if key.identity.object_class is ObjectClass.PRIVATE else {"decrypt", "unwrap"}
     surplus_uses = list(dict.fromkeys(use for pair in pairs for use in pair if use not in kept_uses))
@@ -164,14 +176,14 @@ def _separate_uses(key: Key, pairs: Sequence[tuple[str, str]]) -> Broken:
     )
 
 
-def _is_transport_key(key: Key) -> RuleCheckResult:
+def _check_no_transport_key(key: Key) -> RuleCheckResult:
     if key.identity.label.startswith(PREFIX):
         return Broken("is a leftover transport key")
     return None
 
 
-def _unreported(key: Key, *names: str) -> Doubt | None:
-    """The doubt if the token does not report one of these attributes."""
+def _doubt_if_unreported(key: Key, *names: str) -> Doubt | None:
+    """Return a doubt if the token does not report one of these attributes; otherwise None."""
     unreported = [name.replace("_", "-") for name in names if name in key.unknown]
     if not unreported:
         return None
@@ -182,12 +194,12 @@ def _unreported(key: Key, *names: str) -> Doubt | None:
 
 
 RULE_CHECKS: Mapping[str, RuleCheck] = {
-    "KY-01": RuleCheck(classes=SECRET_CLASSES, result_of=_is_extractable),
-    "KY-02": RuleCheck(classes=frozenset({ObjectClass.PRIVATE}), result_of=_was_outside_hsm),
-    "KY-03": RuleCheck(classes=SECRET_CLASSES, result_of=_any_key_can_wrap),
-    "KY-04": RuleCheck(classes=frozenset({ObjectClass.SECRET}), result_of=_is_trusted_and_extractable),
-    "KY-05": RuleCheck(classes=_ANY_KEY, result_of=_is_weak),
-    "KY-06": RuleCheck(classes=SECRET_CLASSES, result_of=_combines_uses),
-    "KY-10": RuleCheck(classes=_ANY_KEY, result_of=_is_transport_key),
+    "KY-01": RuleCheck(classes=SECRET_CLASSES, result_of=_check_not_extractable),
+    "KY-02": RuleCheck(classes=frozenset({ObjectClass.PRIVATE}), result_of=_check_ca_key_origin),
+    "KY-03": RuleCheck(classes=SECRET_CLASSES, result_of=_check_wrap_with_trusted),
+    "KY-04": RuleCheck(classes=frozenset({ObjectClass.SECRET}), result_of=_check_trusted_not_extractable),
+    "KY-05": RuleCheck(classes=_ANY_KEY, result_of=_check_strength),
+    "KY-06": RuleCheck(classes=SECRET_CLASSES, result_of=_check_single_purpose),
+    "KY-10": RuleCheck(classes=_ANY_KEY, result_of=_check_no_transport_key),
 }
 """Rules that depend only on one key's attributes."""

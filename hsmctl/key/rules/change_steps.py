@@ -1,4 +1,8 @@
-"""Changes to keys as plan steps, and the conversion of keys to and from the steps' text inputs.
+"""Builds the plan steps that create, change and delete keys, and reads their inputs back.
+
+A step is stored in the journal, so its *inputs* are a mapping of strings. The key services use this file to convert
+keys, tokens and attribute values to and from that form. A key's `identity` is its class, id and label, and its
+`material` is its fingerprint.
 
 When a key is disabled, the journal records its previous uses and its token, because several tokens can hold the same
 key. When a key is renamed, the journal records both names, so that its earlier records are still found.
@@ -40,7 +44,7 @@ class KeyAction(StrEnum):
 
 
 QUARANTINE = timedelta(days=7)
-"""How long a key must be disabled before it is deleted; after a week, remaining users should have noticed."""
+"""How long a key must be disabled before it is deleted; by then, applications that need it should have failed."""
 DISABLE_INSTEAD = OptionAdvice("run the same command with disable instead of delete", in_window="disable the keys")
 """The advice of a plan that deletes several keys which were not disabled."""
 
@@ -51,7 +55,7 @@ class Disabled:
 
     at: datetime
     uses: tuple[str, ...]
-    """The uses it had before."""
+    """The uses that the key had before it was disabled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,12 +72,16 @@ class ChangedToken:
 
 @dataclass(frozen=True, kw_only=True)
 class TokenInputs(Inputs):
-    """One token of a step. `end` is the input with its name (`on`, `from` or `to`), and begins the others' names."""
+    """The step inputs that identify one token and its user.
+
+    `end` is `on`, or for a copy `from` or `to`. The token's name is stored under `end`, and each other field under
+    `end_FIELD`.
+    """
 
     name: str
     cluster: str | None = None
     token: str | None = None
-    """Its exact identity; plans of earlier versions lack it, and the user."""
+    """The token's exact identity. Plans of earlier versions have neither this nor `user`."""
     user: str | None = None
     chosen_user: str | None = None
     """The crypto user, if the command named one instead of the context's."""
@@ -81,7 +89,7 @@ class TokenInputs(Inputs):
     """The only client host that may be used, if the command named one."""
 
     def stored_as(self, end: str) -> dict[str, str]:
-        """Return the inputs of a step."""
+        """Return the fields as step inputs, under the names for this `end`."""
         inputs = {}
         for name, value in self.stored().items():
             input_name = end if name == "name" else f"{end}_{name}"
@@ -90,7 +98,7 @@ class TokenInputs(Inputs):
 
     @classmethod
     def at(cls, stored: Mapping[str, str], end: str = "on") -> Self:
-        """Return the token at one end of a step."""
+        """Read the token for this `end` from the inputs of a step."""
         names = {end: "name"} | {
             f"{end}_{field}": field for field in ("cluster", "token", "user", "chosen_user", "client")
         }
@@ -104,7 +112,7 @@ class ChangeInputs(Inputs):
     place: str | None = None
     """The token's permanent identity; plans of earlier versions lack it."""
     why: str = ""
-    """`disable`, `enable` or empty."""
+    """`disable` or `enable` if that is the purpose of the change; otherwise empty."""
     uses: tuple[str, ...] = ()
     """The key's uses before the change."""
     reference: str | None = None
@@ -160,7 +168,7 @@ def key_of_inputs(inputs: Mapping[str, str]) -> Key:
 
 
 def plan_names(keys: Sequence[Key]) -> Callable[[Key], str]:
-    """Return how plans name a token's keys: by label, or by URI where the label does not tell them apart."""
+    """Return a function that names a key in a plan: by label, or by URI if the label is ambiguous in `keys`."""
     namesakes = Counter((key.identity.object_class, key.identity.label) for key in keys)
     uri = exact_uris(keys)
 
@@ -178,7 +186,11 @@ def kind_of(key: Key) -> str:
 
 
 def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
-    """Return a step that destroys one object; `only_on` is its token, or the HSM if no other has it."""
+    """Return a step that destroys one object.
+
+    Args:
+        only_on: The token or HSM to name in the step because it has the only copy; empty otherwise.
+    """
     where = f" on {only_on}" if only_on else ""
     return Step(
         action=KeyAction.DELETE_KEY,
@@ -208,7 +220,7 @@ def value_as_text(name: str, value: object) -> str:
 
 
 def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[str, bool | bytes]:
-    """Return the wanted attributes that belong to this half of a pair."""
+    """Return those of the `wanted` attributes that apply to `half`, the private or public key of a pair."""
     is_public = half.identity.object_class is ObjectClass.PUBLIC
     public_uses = POSSIBLE_USES[ObjectClass.PUBLIC]
     of_both_halves = ("label", "id", "modifiable", "copyable", "destroyable")
@@ -251,9 +263,9 @@ DISABLING_RECORDS = ("key-disabled", "key-enabled", "key-renamed")
 
 
 def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[[Key], Disabled | None]:
-    """Return a function that says when a key was disabled on this token and the uses it had; renames are followed.
+    """Return a function that finds the journal's record of disabling a key on `token`; renames are followed.
 
-    The oldest records have no token; they apply to every token.
+    `token` is a permanent identity. The oldest records name no token, and apply to every token.
     """
     disabled: dict[tuple[Any, ...], Disabled] = {}
     names = ("class", "id", "label", "material")
@@ -262,9 +274,9 @@ def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[
             continue
         name_before = tuple(record.get(name) for name in names)
         if record.get("kind") == "key-disabled":
-            at = datetime.fromisoformat(str(record["at"]))
+            disabled_at = datetime.fromisoformat(str(record["at"]))
             uses = tuple(str(record["uses"]).split())
-            disabled[name_before] = Disabled(at=at, uses=uses)
+            disabled[name_before] = Disabled(at=disabled_at, uses=uses)
         elif record.get("kind") == "key-enabled":
             disabled.pop(name_before, None)
         elif record.get("kind") == "key-renamed":
@@ -293,7 +305,7 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
     if spec.public_label:
         labels += f" and its public key {text(spec.public_label)}"
     says = f"create {old.algorithm} {labels}, with the uses of {old.identity}"
-    new = _NewKeyInputs(
+    key_fields = _NewKeyInputs(
         kind=spec.kind,
         size=spec.size,
         label=spec.label.hex(),
@@ -303,12 +315,12 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
         public_label=spec.public_label.hex() or None,
     )
     if not access.has_quorum:
-        return Step(action=KeyAction.MAKE_KEY, says=says, inputs={**new.stored(), **token})
+        return Step(action=KeyAction.MAKE_KEY, says=says, inputs={**key_fields.stored(), **token})
     says += f" and its quorum (use {access.use_quorum}, manage {access.manage_quorum})"
     quorum = _QuorumInputs(
         shared_with=access.users, use_quorum=str(access.use_quorum), manage_quorum=str(access.manage_quorum)
     )
-    return Step(action=KeyAction.MAKE_QUORUM_KEY, says=says, inputs={**new.stored(), **quorum.stored(), **token})
+    return Step(action=KeyAction.MAKE_QUORUM_KEY, says=says, inputs={**key_fields.stored(), **quorum.stored(), **token})
 
 
 def access_of_step(step: Step) -> KeyAccess:
@@ -323,15 +335,15 @@ def access_of_step(step: Step) -> KeyAccess:
 
 def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
     """Return the key specification in a step's inputs."""
-    new = _NewKeyInputs.of(inputs)
+    key_fields = _NewKeyInputs.of(inputs)
     return KeySpec(
-        kind=new.kind,
-        size=new.size,
-        label=bytes.fromhex(new.label),
-        key_id=bytes.fromhex(new.id),
-        extractable=new.extractable == "True",
-        attributes=json.loads(new.attributes),
-        public_label=bytes.fromhex(new.public_label or ""),
+        kind=key_fields.kind,
+        size=key_fields.size,
+        label=bytes.fromhex(key_fields.label),
+        key_id=bytes.fromhex(key_fields.id),
+        extractable=key_fields.extractable == "True",
+        attributes=json.loads(key_fields.attributes),
+        public_label=bytes.fromhex(key_fields.public_label or ""),
     )
 
 

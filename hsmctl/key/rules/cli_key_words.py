@@ -1,6 +1,8 @@
-"""The arguments with which cloudhsm-cli creates a key that has a quorum, or signs with one.
+"""Builds the cloudhsm-cli arguments that generate or unwrap a key with a quorum, or sign with such a key.
 
-User guide: cloudhsm_cli-key-generate, cloudhsm_cli-key-unwrap and cloudhsm_cli-crypto-sign, with their pages.
+PKCS#11 can neither set a quorum nor pass approvals, so `NewKeyAccess` and `ApprovedSignatures` use cloudhsm-cli
+instead. The *words* that the functions return are command-line arguments. The syntax follows the user guide:
+cloudhsm_cli-key-generate, cloudhsm_cli-key-unwrap and cloudhsm_cli-crypto-sign, with their subpages.
 """
 
 from __future__ import annotations
@@ -38,9 +40,10 @@ _DEFAULTS = {
     **dict.fromkeys((*USES, "wrap_with_trusted"), False),
     **dict.fromkeys(("extractable", "modifiable", "destroyable"), True),
 }
-"""Only other values are passed: cloudhsm-cli refuses extractable=true, and uses that a key type cannot have."""
+"""The attribute defaults of cloudhsm-cli. Only values that differ from them are passed. cloudhsm-cli refuses
+extractable=true, and uses that a key type cannot have."""
 _SECRET_DEFAULTS: Mapping[str, bool | None] = {**_DEFAULTS, "sign": None, "verify": None}
-"""Whether a secret key signs by default depends on how it is created."""
+"""The defaults for secret keys. That of sign and verify depends on how the key is created, hence None."""
 
 
 def check_kind_takes_quorum(kind: KeyKind) -> None:
@@ -51,23 +54,24 @@ def check_kind_takes_quorum(kind: KeyKind) -> None:
 
 
 def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
-    """Return the words after `key` that generate a key or pair.
+    """Return the arguments after `key` that generate a key or pair.
 
-    Raises:
-        UsageError: The key cannot be created in this way.
+    Raises UsageError if the key's type or label cannot be used with cloudhsm-cli.
     """
     check_kind_takes_quorum(spec.kind)
     label = cli_label(spec.label)
     public_label = cli_label(spec.public_label or spec.label)
 
     def attributes(object_class: ObjectClass) -> list[str]:
-        return _attributes(rights_of_spec(spec, object_class), spec.key_id, secret=object_class is ObjectClass.SECRET)
+        return _attribute_arguments(
+            rights_of_spec(spec, object_class), spec.key_id, secret=object_class is ObjectClass.SECRET
+        )
 
     if spec.kind in (KeyKind.AES, KeyKind.GENERIC):
         return [
             *("generate-symmetric", _TYPE_CLASSES[spec.kind], "--key-length-bytes", str(int(spec.size) // 8)),
             *("--label", label, "--attributes", *attributes(ObjectClass.SECRET)),
-            *_access(access, "key"),
+            *_access_arguments(access, "key"),
         ]
     size = ["ec", "--curve", _CURVES.get(spec.size, spec.size)]
     if spec.kind is KeyKind.RSA:
@@ -76,15 +80,14 @@ def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
         *("generate-asymmetric-pair", *size),
         *("--public-label", public_label, "--public-attributes", *attributes(ObjectClass.PUBLIC)),
         *("--private-label", label, "--private-attributes", *attributes(ObjectClass.PRIVATE)),
-        *_access(access, "private-key"),
+        *_access_arguments(access, "private-key"),
     ]
 
 
 def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes], access: KeyAccess) -> list[str]:
-    """Return the words after `key unwrap`, without the unwrapping key and the data.
+    """Return the arguments after `key unwrap`, without the unwrapping key and the data.
 
-    Raises:
-        UsageError: The key cannot be created in this way.
+    Raises UsageError if the key's type or label, or an OAEP label, cannot be used with cloudhsm-cli.
     """
     kind = KINDS[int(template["key_type"])]
     check_kind_takes_quorum(kind)
@@ -101,16 +104,15 @@ def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes
     return [
         *algorithm,
         *("--key-type-class", _TYPE_CLASSES[kind], "--label", cli_label(bytes(template["label"]))),
-        *("--attributes", *_attributes(template, bytes(template["id"]), secret=secret)),
-        *_access(access, "key"),
+        *("--attributes", *_attribute_arguments(template, bytes(template["id"]), secret=secret)),
+        *_access_arguments(access, "key"),
     ]
 
 
 def sign_words(signing: Signing) -> list[str]:
-    """Return the words after `crypto sign` for a digest, without the key and the data.
+    """Return the arguments after `crypto sign` for a digest, without the key and the data.
 
-    Raises:
-        UsageError: hsmctl cannot pass approvals for this algorithm.
+    Raises UsageError if hsmctl cannot pass approvals for this algorithm.
     """
     if signing.algorithm not in _SIGNATURES:
         why = f"approvals can be passed only for {', '.join(_SIGNATURES)}"
@@ -122,7 +124,7 @@ def sign_words(signing: Signing) -> list[str]:
     return words
 
 
-def _attributes(wanted: Mapping[str, object], key_id: bytes, *, secret: bool) -> list[str]:
+def _attribute_arguments(wanted: Mapping[str, object], key_id: bytes, *, secret: bool) -> list[str]:
     defaults = _SECRET_DEFAULTS if secret else _DEFAULTS
     words = [f"id=0x{key_id.hex()}"]
     for name, default in defaults.items():
@@ -131,7 +133,8 @@ def _attributes(wanted: Mapping[str, object], key_id: bytes, *, secret: bool) ->
     return words
 
 
-def _access(access: KeyAccess, half: str) -> list[str]:
+def _access_arguments(access: KeyAccess, half: str) -> list[str]:
+    """Return the sharing and quorum options; `half` is "key" or "private-key", as in the options' names."""
     return [
         *("--share-crypto-users", *access.users),
         *(f"--manage-{half}-quorum-value", str(access.manage_quorum)),

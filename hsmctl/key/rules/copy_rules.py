@@ -1,4 +1,9 @@
-"""Which keys may be copied to which token, from the tokens' and keys' own attributes; and the plan steps of a copy."""
+"""Decides whether keys may be copied from one token to another, and builds the plan steps of `key copy`.
+
+`KeyCopy` reads both tokens, the *ends* of the copy, and puts the preconditions that the `check_*` functions return into
+its plan. Except for `check_direction`, they return only failures. The last functions serve the running copy: its
+template, and the comparison of copy and original.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +27,8 @@ from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.rules.transport_name import is_software
 
-_TYPES = {name: number for number, name in KEY_TYPES.items()}
-_CREATE_NEW = "create a new key on the target: " + Command(
+_KEY_TYPE_NUMBERS = {name: number for number, name in KEY_TYPES.items()}
+_CREATE_NEW_HINT = "create a new key on the target: " + Command(
     "key generate", Blank("TYPE"), cluster=None, options={"--label": Blank("NAME"), "--on": Blank("TARGET")}
 )
 _MECHANISM_WORDS = {
@@ -49,11 +54,14 @@ class CopyEnd:
     lab: bool = False
 
     def command(self, verb: str, *arguments: str, options: Mapping[str, OptionValue] | None = None) -> Command:
-        """A command to run at this end, as its user. The cluster of a copy's plan is always the target."""
-        place: dict[str, OptionValue] = {"--on": self.replica.name}
+        """Return a suggested command that runs on this end, as its user.
+
+        The end is named with --on, because the cluster of a copy's plan is always the target.
+        """
+        end_options: dict[str, OptionValue] = {"--on": self.replica.name}
         if self.cluster_id and self.replica.user:
-            place["--crypto-user"] = self.replica.user
-        return Command(verb, *arguments, cluster=None, options={**(options or {}), **place})
+            end_options["--crypto-user"] = self.replica.user
+        return Command(verb, *arguments, cluster=None, options={**(options or {}), **end_options})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,13 +73,13 @@ class TokenContent:
 
 
 def copy_step(key: Key, name: str, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
-    """A step that copies one object; `tokens` are the inputs that identify both ends."""
+    """Return a step that copies one object; `tokens` are the inputs that identify both ends."""
     source_inputs = TokenInputs(name=source.replica.name, cluster=source.cluster_id or "")
     target_inputs = TokenInputs(name=target.replica.name, cluster=target.cluster_id or "")
     ends = source_inputs.stored_as("from") | target_inputs.stored_as("to")
     route = f"from {source.replica.name} to {target.replica.name}"
     secret = key.identity.object_class in SECRET
-    # A key that has left a token cannot be called back, so this step needs the same confirmation as a deletion.
+    # Exporting a key cannot be undone, so this step needs the same confirmation as a deletion.
     effect = Effect.DESTROY if secret else Effect.CHANGE
     return Step(
         action=KeyAction.COPY_KEY,
@@ -84,7 +92,10 @@ def copy_step(key: Key, name: str, source: CopyEnd, target: CopyEnd, tokens: Map
 
 
 def with_serials(step: Step, plan: Plan) -> Step:
-    """A step of an earlier version, tied to the serial numbers that its plan showed (`check_direction`)."""
+    """Upgrade a step that an earlier version planned, so that it checks the tokens' serial numbers.
+
+    The numbers are parsed from the text of the plan's first precondition, which `check_direction` wrote.
+    """
     shown_serials = []
     if plan.preconditions:
         shown_serials = re.findall(r", serial ([^)]*)\)", plan.preconditions[0].what)
@@ -99,7 +110,11 @@ def with_serials(step: Step, plan: Plan) -> Step:
 def check_direction(
     source: CopyEnd, target: CopyEnd, source_content: TokenContent, target_content: TokenContent
 ) -> tuple[Precondition, ...]:
-    """Whether keys may be copied from this token to that one."""
+    """Return the preconditions about the two tokens.
+
+    They must differ, HSM keys must not go to a software token or a lab, and the context must identify the target by its
+    cluster or serial number.
+    """
     facts = target_content.facts
     to_software = is_software(target_content.facts) or target.lab
     from_hsm = not (is_software(source_content.facts) or source.lab)
@@ -136,7 +151,7 @@ def check_direction(
 
 
 def _description(end: CopyEnd, facts: TokenFacts) -> str:
-    """A token's name with all identifying details."""
+    """Return a token's name with all details that identify it. `with_serials` parses this text."""
     cluster = f"{end.cluster_id}, " if end.cluster_id else ""
     return f"{end.replica.name} ({cluster}{facts.label}, {facts.manufacturer} {facts.model}, serial {facts.serial})"
 
@@ -152,7 +167,7 @@ def _identified_by(target: CopyEnd, facts: TokenFacts) -> str:
 
 
 def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd) -> tuple[Precondition, ...]:
-    """Whether each key's attributes allow the copy, and whether its identity is free on the target."""
+    """Return failures for keys whose attributes forbid a copy, or whose class, id and label the target has."""
     names_in_use = {key.identity for key in target_keys}
     failures = []
     for key in keys:
@@ -163,7 +178,7 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd)
             continue
         if "extractable" not in key.attributes:
             why = "it is not extractable"
-            fix = _CREATE_NEW
+            fix = _CREATE_NEW_HINT
         elif "wrap_with_trusted" in key.attributes:
             why = "only a trusted key may wrap it, and a copy is wrapped with a temporary key"
             fix = "wrap it with a key that an admin has marked as trusted: " + source.command(
@@ -187,9 +202,9 @@ def _not_copyable(key: Key, why: str, fix: str = "") -> Precondition:
     )
 
 
-def check_mechanisms(chosen: Sequence[Key], end: CopyEnd, facts: TokenFacts, use: str) -> Iterator[Precondition]:
-    """Whether a token lists the mechanisms that move a secret; `use` is `wrap` or `unwrap`."""
-    if not any(key.identity.object_class in SECRET for key in chosen):
+def check_mechanisms(selected: Sequence[Key], end: CopyEnd, facts: TokenFacts, use: str) -> Iterator[Precondition]:
+    """Yield a failure if a token lacks the mechanisms that move a secret; `use` is `wrap` or `unwrap`."""
+    if not any(key.identity.object_class in SECRET for key in selected):
         return
     missing = []
     if not any(facts.offers(name) for name in KEY_WRAPS):
@@ -207,28 +222,32 @@ def check_mechanisms(chosen: Sequence[Key], end: CopyEnd, facts: TokenFacts, use
         )
 
 
-def check_token_takes(chosen: Sequence[Key], target: CopyEnd, facts: TokenFacts) -> Iterator[Precondition]:
-    """Whether the target lists any mechanism for the type of each key on a curve."""
-    for key in chosen:
+def check_token_takes(selected: Sequence[Key], target: CopyEnd, facts: TokenFacts) -> Iterator[Precondition]:
+    """Yield a failure for each curve or ML-DSA key for whose type the target lists no mechanism."""
+    for key in selected:
         words = _MECHANISM_WORDS.get(key.key_type, ())
         if words and not any(word in mechanism.name for mechanism in facts.mechanisms for word in words):
             why = f"{target.replica.name} does not support {key.algorithm} keys"
             yield _not_copyable(key, why, "choose another target")
 
 
-def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:
-    """The public keys of the chosen private keys that are not chosen themselves."""
-    identities = {key.identity for key in chosen}
+def public_keys_of(selected: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:
+    """Return the public keys in `keys` that belong to `selected` private keys and are not selected themselves."""
+    identities = {key.identity for key in selected}
     public_keys = (public for group in group_pairs(keys) if group.key.identity in identities for public in group.public)
     return tuple(key for key in dict.fromkeys(public_keys) if key.identity not in identities)
 
 
-def check_copyable(chosen: Sequence[Key], keys: Sequence[Key], source: CopyEnd) -> Iterator[Precondition]:
-    """Whether hsmctl copies objects of their kinds, and whether their names are unique, as those of the copies are."""
+def check_copyable(selected: Sequence[Key], keys: Sequence[Key], source: CopyEnd) -> Iterator[Precondition]:
+    """Yield a failure for each object whose type hsmctl does not copy, or whose name is not unique.
+
+    Args:
+        keys: All objects that were found on the source.
+    """
     identity_counts = Counter(key.identity for key in keys)
     uri = exact_uris(keys)
-    for key in chosen:
-        if key.key_type not in _TYPES and key.identity.object_class is not ObjectClass.CERTIFICATE:
+    for key in selected:
+        if key.key_type not in _KEY_TYPE_NUMBERS and key.identity.object_class is not ObjectClass.CERTIFICATE:
             why = f"hsmctl does not copy objects of the type {key.key_type or key.identity.object_class}"
             yield _not_copyable(key, why, "use the vendor's own tool")
         elif identity_counts[key.identity] > 1:
@@ -237,17 +256,17 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key], source: CopyEnd) 
             yield _not_copyable(key, why, fix)
 
 
-def check_cloudhsm_takes(chosen: Sequence[Key], target: CloudHsm | None) -> Iterator[Precondition]:
-    """Whether a target that is CloudHSM can hold such objects."""
-    for key in chosen:
-        if target and (key.key_type in _TYPES or key.identity.object_class is ObjectClass.CERTIFICATE):
+def check_cloudhsm_takes(selected: Sequence[Key], target: CloudHsm | None) -> Iterator[Precondition]:
+    """Yield a failure for each object that CloudHSM cannot store; `target` is None for other tokens."""
+    for key in selected:
+        if target and (key.key_type in _KEY_TYPE_NUMBERS or key.identity.object_class is ObjectClass.CERTIFICATE):
             limit = target.storing(copy_template(key, to_cloudhsm=True), key.bits, key.curve)
             if limit:
                 yield _not_copyable(key, limit.why, limit.fix)
 
 
 def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
-    """The attributes of the copy: exactly the uses and restrictions of the original; never CKA_TRUSTED."""
+    """Return the template of a copy: exactly the uses and restrictions of the original, but never CKA_TRUSTED."""
     identity = original.identity
     if identity.object_class is ObjectClass.CERTIFICATE:
         return {"class": 1, "certificate_type": 0, "label": identity.label, "id": identity.key_id}
@@ -257,7 +276,7 @@ def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool
     if identity.object_class in SECRET:
         # Without these attributes in the template, the token would choose their values.
         protections = {"sensitive": True, "extractable": "extractable" in original.attributes}
-    kind = {"class": CLASS_NUMBERS[identity.object_class], "key_type": _TYPES[original.key_type]}
+    kind = {"class": CLASS_NUMBERS[identity.object_class], "key_type": _KEY_TYPE_NUMBERS[original.key_type]}
     # CloudHSM has no keys that can be read without a login. It copies no objects, and refuses CKA_COPYABLE.
     protections["private"] = to_cloudhsm or identity.object_class in SECRET or "private" in original.attributes
     if to_cloudhsm:
@@ -271,13 +290,13 @@ def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool
 
 
 def only_related(inventory: Inventory, original: Key) -> Inventory:
-    """The key, and the public keys that can verify its signature."""
+    """Reduce an inventory to the key, and the public keys that can verify its signature."""
     namesakes = [key for key in inventory.keys if key.identity == original.identity]
     return replace(inventory, keys=(*namesakes, *public_keys_of(namesakes, inventory.keys)), total=None)
 
 
 def proof_in(reading: Reading, original: Key) -> Proof:
-    """The proof of the key on one token."""
+    """Return the key's answer to the challenge, from the listing of one token."""
     keys: Sequence[Key] = ()
     if isinstance(reading.outcome, Ok):
         keys = reading.outcome.value.keys
@@ -286,7 +305,7 @@ def proof_in(reading: Reading, original: Key) -> Proof:
 
 
 def same_fingerprint(key: Key, other: Key) -> bool | None:
-    """Whether two objects have the same fingerprint; None if their fingerprints cannot be compared."""
+    """Return whether two objects have the same fingerprint; None if their fingerprints cannot be compared."""
     if key.material is None or other.material is None:
         return None
     if (key.material.kind, key.material.by) != (other.material.kind, other.material.by):

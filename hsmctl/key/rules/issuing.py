@@ -1,4 +1,8 @@
-"""What an issued certificate is for, and how long it is valid."""
+"""The input and the result of `key issue`, which issues a certificate for a signing request.
+
+The command turns its options into a `CertificateOrder`, which rejects contradictory options and computes the expiry.
+`CertificateIssuer` returns an `IssuedCertificate`.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from hsmctl.token.rules.key_data import CertificateFacts
 
 
 class CertificateProfile(StrEnum):
-    """What a certificate permits."""
+    """A purpose of a certificate, as given with --for; it decides the key usages."""
 
     SERVER = "server"
     CLIENT = "client"
@@ -21,10 +25,11 @@ class CertificateProfile(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateOrder:
-    """What the CA decides. A request gives only its public key, its subject and its alternative names."""
+    """The CA operator's choices for a certificate. The request supplies only its public key and names."""
 
     purposes: tuple[CertificateProfile, ...] = (CertificateProfile.SERVER,)
     days: int | None = None
+    """The validity in days; None for 365, or 1,825 for a CA."""
     subject: str = ""
     """Replaces the subject of the request."""
     hosts: tuple[str, ...] = ()
@@ -51,10 +56,9 @@ class CertificateOrder:
         return CertificateProfile.SERVER in self.purposes
 
     def expiry(self, now: datetime, ca_expiry: datetime) -> datetime:
-        """The end of the certificate, which is never after that of its CA.
+        """Return when the certificate expires, which is never later than its CA.
 
-        Raises:
-            Conflict: More days were asked for than the CA has left.
+        Raises Conflict if more days were explicitly requested than the CA has left.
         """
         default_days = 1_825 if self.is_for_ca else 365
         end = now + timedelta(days=self.days or default_days)

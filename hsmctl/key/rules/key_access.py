@@ -1,6 +1,8 @@
-"""Who can use a new key of a cluster, and with how many approvals (user guide, key-quorum-auth-chsm-cli).
+"""Describes who can use a new key of a cluster, and with how many approvals.
 
-Quorum values can be set only when a key is generated or unwrapped, and only by cloudhsm-cli.
+`parse_access` turns --share-with, --use-quorum and --manage-quorum into a `KeyAccess`, which `NewKeyAccess` applies.
+The use quorum guards operations such as signing; the manage quorum guards sharing, wrapping and changes. Quorum values
+can be set only when a key is generated or unwrapped, and only by cloudhsm-cli (user guide, key-quorum-auth-chsm-cli).
 """
 
 from __future__ import annotations
@@ -32,10 +34,9 @@ OWNER_ONLY = KeyAccess()
 
 
 def parse_access(names: Sequence[str], use_quorum: int | None, manage_quorum: int | None) -> KeyAccess:
-    """The access that the options ask for; a quorum value that is not given equals the other.
+    """Return the access that the options request; a quorum value that is not given equals the other.
 
-    Raises:
-        UsageError: CloudHSM would refuse it.
+    Raises UsageError if there are too many users, or fewer users than approvals.
     """
     users = tuple(dict.fromkeys(map(check_name, names)))
     if len(users) > MOST_USERS:

@@ -1,7 +1,9 @@
-"""The age of keys, from this machine's records, and whether they are too old (KY-07).
+"""Works out the age of keys from this machine's records, and checks it for the `key lint` rule KY-07.
 
-CloudHSM stores no date for a key. The journal has the date of every key that hsmctl created; for a key that was
-imported or first seen in a check, it only has a minimum age. No key that a cluster generated is older than the cluster.
+CloudHSM stores no date for a key. A key's *origin* is the date that hsmctl knows instead. It is exact if the journal
+shows that hsmctl created the key, and gives only a minimum age if the key was imported or first seen by a sync check. A
+key that a cluster generated is also no older than that cluster. The check returns `Broken` for a key that is too old,
+and `Doubt` if the age cannot be decided.
 """
 
 from __future__ import annotations
@@ -26,18 +28,20 @@ _SIGNING_PERIOD = timedelta(days=3 * 365)
 _OTHER_PERIOD = timedelta(days=2 * 365)
 """Maximum cryptoperiods (NIST SP 800-57 part 1, 5.3.6): private signature keys, and all other keys."""
 UNKNOWN_AGE = "unknown-age"
-"""The `about` of a waiver that accepts the keys of unknown age, and none that is known to be too old."""
-_ACCEPT_OR_ROTATE = (
+"""The `about` value of a waiver that accepts keys of unknown age, but none that is known to be too old."""
+_ACCEPT_OR_ROTATE_HINT = (
     "accept the keys of unknown age with a waiver; "
     + add_waiver("KY-07", UNKNOWN_AGE)
     + "; or get a key of known age: "
     + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")})
 )
-_UNKNOWN = Doubt(
-    "the key's age is unknown (keys carry no creation date, and this machine has no record)", _ACCEPT_OR_ROTATE
+_NO_RECORD_DOUBT = Doubt(
+    "the key's age is unknown (keys carry no creation date, and this machine has no record)", _ACCEPT_OR_ROTATE_HINT
 )
-_TOO_SHORT = Doubt("the key's age is unknown (first seen less than one cryptoperiod ago)", _ACCEPT_OR_ROTATE)
-_SHARED = Doubt(
+_SEEN_TOO_RECENTLY_DOUBT = Doubt(
+    "the key's age is unknown (first seen less than one cryptoperiod ago)", _ACCEPT_OR_ROTATE_HINT
+)
+_AMBIGUOUS_NAME_DOUBT = Doubt(
     "several keys have the same class, id and label",
     Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
 )
@@ -91,40 +95,47 @@ def journal_origins(
 ) -> dict[Identity, KeyOrigin]:
     """Return the creation dates from the journal, for keys that hsmctl created or imported on these replicas."""
     origins: dict[Identity, KeyOrigin] = {}
-    begun: dict[object, tuple[Identity, datetime]] = {}
+    started_generations: dict[object, tuple[Identity, datetime]] = {}
     for record in records:
         kind = record.get("kind")
         label = record.get("label")
-        if kind == "key-generate" and _is_here(record, cluster_id, replica_names):
+        if kind == "key-generate" and _was_created_here(record, cluster_id, replica_names):
             spec = record["spec"]
-            begun[spec["label"]] = _created_identity(spec), datetime.fromisoformat(str(record["at"]))
-        elif kind == "key-generated" and label in begun:
-            identity, at = begun.pop(label)
-            origins.setdefault(identity, KeyOrigin(at=at, made=True, source=f"created by hsmctl on {at:%Y-%m-%d}"))
-        elif kind == "key-import" and record.get("on") in replica_names:
-            at = datetime.fromisoformat(str(record["at"]))
+            started_generations[spec["label"]] = _created_identity(spec), datetime.fromisoformat(str(record["at"]))
+        elif kind == "key-generated" and label in started_generations:
+            identity, recorded_at = started_generations.pop(label)
             origins.setdefault(
-                _identity(record),
-                KeyOrigin(at=at, made=False, imported=True, source=f"imported by hsmctl on {at:%Y-%m-%d}"),
+                identity, KeyOrigin(at=recorded_at, made=True, source=f"created by hsmctl on {recorded_at:%Y-%m-%d}")
+            )
+        elif kind == "key-import" and record.get("on") in replica_names:
+            recorded_at = datetime.fromisoformat(str(record["at"]))
+            origins.setdefault(
+                _record_identity(record),
+                KeyOrigin(
+                    at=recorded_at, made=False, imported=True, source=f"imported by hsmctl on {recorded_at:%Y-%m-%d}"
+                ),
             )
         elif kind == "key-deleted" and record.get("on") in replica_names:
-            origins.pop(_identity(record), None)
-        elif kind == "key-renamed" and _identity(record) in origins:
+            origins.pop(_record_identity(record), None)
+        elif kind == "key-renamed" and _record_identity(record) in origins:
             after = {name: record.get(f"to_{name}") for name in ("class", "id", "label")}
-            origins[_identity(after)] = origins[_identity(record)]
+            origins[_record_identity(after)] = origins[_record_identity(record)]
     return origins
 
 
-def check_origins(sightings: Mapping[Identity, datetime]) -> dict[Identity, KeyOrigin]:
-    """Return the minimum ages, from the first check that listed each key."""
+def check_origins(first_seen: Mapping[Identity, datetime]) -> dict[Identity, KeyOrigin]:
+    """Return origins that give minimum ages, from the time at which a sync check first listed each key."""
     return {
-        identity: KeyOrigin(at=at, made=False, source=f"first seen by hsmctl on {at:%Y-%m-%d}")
-        for identity, at in sightings.items()
+        identity: KeyOrigin(at=seen_at, made=False, source=f"first seen by hsmctl on {seen_at:%Y-%m-%d}")
+        for identity, seen_at in first_seen.items()
     }
 
 
 def ages_of(keys: Sequence[Key], origins: KeyOrigins, now: datetime) -> dict[Key, KeyAge]:
-    """Return the known ages of a token's keys. A public key has that of its private key; namesakes have none."""
+    """Return the known ages of a token's keys.
+
+    A public key has the age of its private key. Keys that share their class, id and label with another have none.
+    """
     identity_counts = Counter(key.identity for key in keys)
     ages = {}
     for group in group_pairs(keys):
@@ -137,7 +148,7 @@ def ages_of(keys: Sequence[Key], origins: KeyOrigins, now: datetime) -> dict[Key
 
 def has_no_date(doubt: Doubt) -> bool:
     """Return whether a key's age is unknown for lack of a record, and not because something failed."""
-    return doubt in (_UNKNOWN, _TOO_SHORT)
+    return doubt in (_NO_RECORD_DOUBT, _SEEN_TOO_RECENTLY_DOUBT)
 
 
 def age_check(
@@ -147,30 +158,35 @@ def age_check(
     now: datetime,
     cluster_created: datetime | None,
 ) -> RuleCheck:
-    """Return how to check KY-07."""
+    """Return the check for KY-07.
+
+    Args:
+        periods: The maximum ages from --max-age; NIST's cryptoperiods apply to keys that match none.
+        cluster_created: When the cluster was created, if it started without keys; otherwise None.
+    """
     identity_counts = Counter(key.identity for key in keys)
 
     def result_of(key: Key) -> RuleCheckResult:
         if isinstance(origins, Doubt):
             return origins
-        longest = _longest(key, periods)
-        if cluster_created and "local" in key.attributes and now - cluster_created <= longest:
+        max_age = _max_age(key, periods)
+        if cluster_created and "local" in key.attributes and now - cluster_created <= max_age:
             return None
         origin = origins.get(key.identity)
         if origin is None:
-            return _UNKNOWN
+            return _NO_RECORD_DOUBT
         if identity_counts[key.identity] > 1:
-            return _SHARED
+            return _AMBIGUOUS_NAME_DOUBT
         age = now - origin.at
-        if age > longest:
+        if age > max_age:
             at_least = "" if origin.made else "at least "
-            return Broken(f"is {at_least}{age.days:,} days old; the limit is {longest.days:,} ({origin.source})")
-        return None if origin.made else _TOO_SHORT
+            return Broken(f"is {at_least}{age.days:,} days old; the limit is {max_age.days:,} ({origin.source})")
+        return None if origin.made else _SEEN_TOO_RECENTLY_DOUBT
 
     return RuleCheck(classes=SECRET_CLASSES, result_of=result_of)
 
 
-def _is_here(record: Mapping[str, Any], cluster_id: str, replica_names: Sequence[str]) -> bool:
+def _was_created_here(record: Mapping[str, Any], cluster_id: str, replica_names: Sequence[str]) -> bool:
     """Return whether the key was created on this cluster or token. HSMs are replaced, so the cluster's id decides."""
     if cluster_id and record.get("cluster_id"):
         return bool(record["cluster_id"] == cluster_id)
@@ -183,13 +199,13 @@ def _created_identity(spec: Mapping[str, Any]) -> Identity:
     return Identity(half, bytes.fromhex(spec["key_id"]), bytes.fromhex(spec["label"]))
 
 
-def _identity(record: Mapping[str, Any]) -> Identity:
+def _record_identity(record: Mapping[str, Any]) -> Identity:
     return Identity(
         ObjectClass(str(record["class"])), bytes.fromhex(str(record["id"])), bytes.fromhex(str(record["label"]))
     )
 
 
-def _longest(key: Key, periods: Sequence[Period]) -> timedelta:
+def _max_age(key: Key, periods: Sequence[Period]) -> timedelta:
     """Return the period of the first matching pattern, or NIST's period for the key's use."""
     label = text(key.identity.label)
     for period in periods:

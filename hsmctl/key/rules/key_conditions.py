@@ -1,6 +1,8 @@
-"""Filter terms about what a key is: `extractable:true`, `owner:app`, `shared:bob`, `quorum:true`, `age:>90d`.
+"""Parses and evaluates the conditions of a key filter, such as `extractable:true`, `owner:app` or `age:>90d`.
 
-A condition holds, does not hold, or is unknown. A key of which it is unknown is not selected, also if it is negated.
+`KeyFilter` and the terminal UI parse each term once, and test it against the `KeyFacts` of every key. A condition is
+True, False, or None for unknown. A key for which it is unknown is not selected, even if the term is negated. `owner`,
+`shared` and `quorum` need the key's *report* from cloudhsm-cli.
 """
 
 from __future__ import annotations
@@ -23,15 +25,27 @@ from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 
-_OF_OBJECTS = ("token", "private", "modifiable", "destroyable", "copyable")
-_OF_SECRETS = ("sensitive", "always_sensitive", "extractable", "never_extractable", "wrap_with_trusted", "local")
-_ATTRIBUTES_OF = {
-    ObjectClass.SECRET: {*_OF_OBJECTS, *_OF_SECRETS, *POSSIBLE_USES[ObjectClass.SECRET], "trusted"},
-    ObjectClass.PRIVATE: {*_OF_OBJECTS, *_OF_SECRETS, *POSSIBLE_USES[ObjectClass.PRIVATE], "always_authenticate"},
-    ObjectClass.PUBLIC: {*_OF_OBJECTS, *POSSIBLE_USES[ObjectClass.PUBLIC], "derive", "local", "trusted"},
-    ObjectClass.CERTIFICATE: {*_OF_OBJECTS, "trusted"},
+_COMMON_ATTRIBUTES = ("token", "private", "modifiable", "destroyable", "copyable")
+_SECRET_KEY_ATTRIBUTES = (
+    "sensitive",
+    "always_sensitive",
+    "extractable",
+    "never_extractable",
+    "wrap_with_trusted",
+    "local",
+)
+_ATTRIBUTES_BY_CLASS = {
+    ObjectClass.SECRET: {*_COMMON_ATTRIBUTES, *_SECRET_KEY_ATTRIBUTES, *POSSIBLE_USES[ObjectClass.SECRET], "trusted"},
+    ObjectClass.PRIVATE: {
+        *_COMMON_ATTRIBUTES,
+        *_SECRET_KEY_ATTRIBUTES,
+        *POSSIBLE_USES[ObjectClass.PRIVATE],
+        "always_authenticate",
+    },
+    ObjectClass.PUBLIC: {*_COMMON_ATTRIBUTES, *POSSIBLE_USES[ObjectClass.PUBLIC], "derive", "local", "trusted"},
+    ObjectClass.CERTIFICATE: {*_COMMON_ATTRIBUTES, "trusted"},
 }
-_ATTRIBUTES = sorted(set().union(*_ATTRIBUTES_OF.values()))
+_ATTRIBUTES = sorted(set().union(*_ATTRIBUTES_BY_CLASS.values()))
 REPORTED = ("owner", "shared", "quorum")
 """The properties that only cloudhsm-cli knows."""
 AGE = "age"
@@ -43,7 +57,7 @@ _UNITS = {"h": timedelta(hours=1), "d": timedelta(days=1), "w": timedelta(weeks=
 
 
 class KeyAge(NamedTuple):
-    """How old a key is."""
+    """The age of a key; unless it is `exact`, the key may be older."""
 
     at_least: timedelta
     exact: bool
@@ -53,7 +67,7 @@ class KeyFacts(NamedTuple):
     """What is known about a key."""
 
     halves: Sequence[Key]
-    """The key; of a pair that counts as one, the private key and then its public keys."""
+    """The key alone, or for a pair that is shown as one row its private key and then its public keys."""
     report: ReportedKey | None = None
     age: KeyAge | None = None
 
@@ -64,11 +78,15 @@ class KeyCondition:
 
     name: str
     wanted: bool
+    """False if the term is negated with `!`."""
     test: Callable[[KeyFacts], bool | None]
 
     def holds(self, facts: KeyFacts) -> bool | None:
-        """None if that is unknown. An object that cannot have the attribute matches neither of its values."""
-        if self.name in _ATTRIBUTES and _half_with(self.name, facts) is None:
+        """Return whether the condition holds for a key; None if that is unknown.
+
+        An object that cannot have the attribute matches neither of its values.
+        """
+        if self.name in _ATTRIBUTES and _half_with_attribute(self.name, facts) is None:
             return False
         result = self.test(facts)
         if result is None:
@@ -77,17 +95,19 @@ class KeyCondition:
 
 
 def parse_condition(condition: Condition) -> KeyCondition:
-    """The test for a term.
+    """Convert a term of the filter to a condition that can be tested.
 
-    Raises:
-        UsageError: The value does not fit the property.
+    Raises UsageError if the value does not fit the property.
     """
     name = condition.name.replace("-", "_")
-    return KeyCondition(name, condition.wanted, _test_for(name, condition.value))
+    return KeyCondition(name, condition.wanted, _build_test(name, condition.value))
 
 
 def unknown_conditions(conditions: Iterable[KeyCondition], facts: KeyFacts) -> list[str] | None:
-    """The names of the conditions that are unknown for a key: none if all hold, None if one does not."""
+    """Return the names of the conditions that are unknown for a key.
+
+    An empty list means that all conditions hold. None means that at least one is false.
+    """
     names = []
     for condition in conditions:
         holds = condition.holds(facts)
@@ -99,7 +119,10 @@ def unknown_conditions(conditions: Iterable[KeyCondition], facts: KeyFacts) -> l
 
 
 def with_sharing_of_pairs(keys: Sequence[Key], reports: Sequence[ReportedKey | None]) -> list[ReportedKey | None]:
-    """The reports of these keys. A public half is never shared itself, so it counts as shared like its private key."""
+    """Return the reports of `keys`, with each public key counted as shared like its private key.
+
+    CloudHSM never shares a public key itself.
+    """
     reports_by_key = dict(zip(keys, reports, strict=True))
     private_reports = {public: reports_by_key[group.key] for group in group_pairs(keys) for public in group.public}
     completed = []
@@ -112,11 +135,11 @@ def with_sharing_of_pairs(keys: Sequence[Key], reports: Sequence[ReportedKey | N
 
 
 def unreported_attributes(key: Key) -> frozenset[str]:
-    """The attributes that a key of this class has, but that its token does not report."""
-    return key.unknown.intersection(_ATTRIBUTES_OF.get(key.identity.object_class, _OF_OBJECTS))
+    """Return the attributes that a key of this class has, but that its token does not report."""
+    return key.unknown.intersection(_ATTRIBUTES_BY_CLASS.get(key.identity.object_class, _COMMON_ATTRIBUTES))
 
 
-def _test_for(name: str, value: str) -> Callable[[KeyFacts], bool | None]:
+def _build_test(name: str, value: str) -> Callable[[KeyFacts], bool | None]:
     term = f"invalid filter {name}:{value}"
     if name == AGE:
         age = _AGE.fullmatch(value)
@@ -135,7 +158,7 @@ def _test_for(name: str, value: str) -> Callable[[KeyFacts], bool | None]:
         "shared": partial(_is_shared_with, "*"),
         "quorum": _has_quorum,
     }
-    return partial(_has_value, flags.get(name, partial(_attribute, name)), value=_BOOLEANS[value])
+    return partial(_has_value, flags.get(name, partial(_attribute_value, name)), value=_BOOLEANS[value])
 
 
 def _has_value(flag: Callable[[KeyFacts], bool | None], facts: KeyFacts, *, value: bool) -> bool | None:
@@ -145,15 +168,15 @@ def _has_value(flag: Callable[[KeyFacts], bool | None], facts: KeyFacts, *, valu
     return actual is value
 
 
-def _half_with(attribute: str, facts: KeyFacts) -> Key | None:
+def _half_with_attribute(attribute: str, facts: KeyFacts) -> Key | None:
     for half in facts.halves:
-        if attribute in _ATTRIBUTES_OF.get(half.identity.object_class, _OF_OBJECTS):
+        if attribute in _ATTRIBUTES_BY_CLASS.get(half.identity.object_class, _COMMON_ATTRIBUTES):
             return half
     return None
 
 
-def _attribute(name: str, facts: KeyFacts) -> bool | None:
-    half = _half_with(name, facts)
+def _attribute_value(name: str, facts: KeyFacts) -> bool | None:
+    half = _half_with_attribute(name, facts)
     if half is None or name in half.unknown:
         return None
     if facts.report and name.replace("_", "-") in facts.report.differing:
@@ -161,22 +184,25 @@ def _attribute(name: str, facts: KeyFacts) -> bool | None:
     return name in half.attributes
 
 
-def _matching(pattern: str, users: Collection[str]) -> list[str]:
+def _matching_users(pattern: str, users: Collection[str]) -> list[str]:
     return [user for user in users if fnmatchcase(user.lower(), pattern)]
 
 
 def _is_owned_by(pattern: str, facts: KeyFacts) -> bool | None:
     if facts.report is None or not facts.report.owners:
         return None
-    return bool(_matching(pattern, facts.report.owners))
+    return bool(_matching_users(pattern, facts.report.owners))
 
 
 def _is_shared_with(pattern: str, facts: KeyFacts) -> bool | None:
-    """Unknown if the HSMs disagree. A report without an owner has no sharing either."""
+    """Return whether a matching user shares the key on every HSM.
+
+    The result is None if the HSMs disagree, or if the report has no owner and therefore no sharing either.
+    """
     report = facts.report
     if report is None or not report.owners:
         return None
-    users = _matching(pattern, report.shared)
+    users = _matching_users(pattern, report.shared)
     if any(report.shared[user] == FULL for user in users):
         return True
     if users:

@@ -1,4 +1,8 @@
-"""Keys that KMS needs: the backing keys of a key store, and the originals of keys that were imported into KMS."""
+"""Protects the keys that AWS KMS depends on from `key delete` and other changes.
+
+A *backing key* is the key material of a KMS key in a CloudHSM key store; `KeyChange` refuses to touch it. The original
+of a key that was imported into KMS may be deleted, but the plan warns that the KMS key can then not be renewed.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +14,11 @@ from hsmctl.key.rules.change_steps import key_inputs
 from hsmctl.token.rules.key import Key, is_kms_label, text
 
 IMPORT_RECORD = "key-imported-into-kms"
+"""The kind of the journal record that is written when a key is imported into KMS."""
 
 
 def check_no_backing_key(keys: Iterable[Key]) -> None:
-    """Raise Conflict if one of the keys is the key material of a KMS key in a custom key store.
-
-    KMS makes such keys as AES keys that are not extractable, and labels them with the ARN of the KMS key.
-    """
+    """Raise Conflict if one of the keys backs a KMS key: a non-extractable AES key with a label of KMS."""
     for key in keys:
         if key.key_type == "AES" and "extractable" not in key.attributes and is_kms_label(text(key.identity.label)):
             why = "it is the key material of a KMS key, which would stop working"
@@ -30,9 +32,9 @@ def check_no_backing_key(keys: Iterable[Key]) -> None:
 
 
 def import_warnings(records: Iterable[Mapping[str, object]], keys: Sequence[Key]) -> tuple[str, ...]:
-    """Return a warning for each KMS key that one of the keys was imported into, according to the journal's `records`.
+    """Return a warning for each KMS key into which one of `keys` was imported, according to the journal.
 
-    Labels are not compared, because a key may have been renamed since.
+    Keys are matched by class, id and fingerprint, because the label may have changed since.
     """
     warnings = (
         f"{key.identity} was imported into KMS key {record.get('kms_key_id')}; without it, that key cannot be renewed"

@@ -1,4 +1,9 @@
-"""Which keys keep their labels although a token may not list them, and how the halves of a new pair are labelled."""
+"""Rules for the labels of new and renamed keys.
+
+A *missing key* exists on only some HSMs, so a PKCS#11 listing may not show it, but its label must not be reused. The
+label checks of the key services get their failed preconditions for that case from here. `public_label_like` derives the
+label of a new public key for `key rotate`.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +22,13 @@ from hsmctl.token.rules.key_pairs import HALF_IN_LABEL
 def labels_of_uneven_keys(
     cluster_id: str, new: Sequence[Identity], reports: Iterable[ReportedKey], own: Collection[str] = ()
 ) -> tuple[Precondition, ...]:
-    """Return a failed check for each label of the `new` objects that belongs to a key which not every HSM has.
+    """Return a failed precondition for each label in `new` that belongs to a key on only some HSMs.
 
-    The keys with the `own` references do not count. Keys that every HSM has are found on the token.
+    Keys that every HSM has are ignored here, because a search on the token finds them.
+
+    Args:
+        reports: What cloudhsm-cli lists under these labels.
+        own: The references of keys that do not count, such as the key that is being renamed.
     """
     failures = {}
     for report in reports:
@@ -35,7 +44,7 @@ def labels_of_uneven_keys(
 
 
 def kept_label(label: str, why: str, fix: str) -> Precondition:
-    """Return the failed check of a label that a missing key keeps."""
+    """Return the failed precondition for a label that a missing key has."""
     return Precondition(
         what=f"no missing key has the label {label}",
         problem=f"label {label} is in use by a missing key",
@@ -48,14 +57,21 @@ def kept_label(label: str, why: str, fix: str) -> Precondition:
 
 
 def _clashes(new: Identity, holder: Identity) -> bool:
-    """Return whether two keys would have one label. The first half of a pair may not have reached every HSM yet."""
+    """Return whether a new key would duplicate the label of `holder`.
+
+    The two halves of one pair do not clash; the first of them may simply not have reached every HSM yet.
+    """
     are_halves = {new.object_class, holder.object_class} == {ObjectClass.PRIVATE, ObjectClass.PUBLIC}
     is_same_pair = are_halves and new.key_id == holder.key_id
     return bool(new.label) and new.label == holder.label and not is_same_pair
 
 
 def public_label_like(private: bytes, public: bytes, new_private: bytes) -> bytes:
-    """Return the label that goes with `new_private` as `public` goes with `private`; two labels never become one."""
+    """Derive a label for a new public key from `new_private`, following the old pair's naming pattern.
+
+    For example, `a-priv` and `a-pub` with `b-priv` give `b-pub`. If the old labels differ, the new ones differ too;
+    without a recognizable pattern, `-pub` is appended.
+    """
     if private == public or not private:
         return new_private
     stem = commonprefix([private, public]) or b""  # noqa: RUF071 - labels are no paths

@@ -1,6 +1,8 @@
-"""Checks keys against the rules: violations, and keys that could not be checked, with the reason.
+"""Runs the rules of `key lint` on a list of keys, and collects the results.
 
-A rule that could not be checked never counts as kept.
+`KeyLinter` calls `judge` with the keys, the options, and the `KeyRecords` that a listing lacks. Each rule's check
+returns `Broken` for a violation, or a `Doubt` if data is missing; such keys are *unjudged*. A *gap* means that some
+keys could not be listed at all. A rule with unjudged keys or a gap never counts as passed.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 
 _EXTRACTION_RULES = ("KY-01", "KY-03")
 _Outcome = tuple[Rule, Key, Broken | Doubt]
-_NOT_ASKED = Doubt("the rule was not selected", Command("key lint", cluster=SAME_CLUSTER))
+_NOT_SELECTED_DOUBT = Doubt("the rule was not selected", Command("key lint", cluster=SAME_CLUSTER))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,10 +50,12 @@ class KeyRecords:
     """Information about keys that a PKCS#11 listing does not contain."""
 
     now: datetime
-    births: KeyOrigins | Doubt = _NOT_ASKED
+    births: KeyOrigins | Doubt = _NOT_SELECTED_DOUBT
+    """When the keys were created or first seen, or why that is unknown."""
     cluster_created: datetime | None = None
     """When the cluster was created, if it began without keys."""
-    reports: Reports | Doubt = _NOT_ASKED
+    reports: Reports | Doubt = _NOT_SELECTED_DOUBT
+    """What cloudhsm-cli reports about the keys, or why it could not be asked."""
     beyond: Mapping[str, str] = field(default_factory=dict)
     """Rules that do not apply to this token, with the reason."""
     user: str = ""
@@ -78,16 +82,17 @@ class RuleResult:
     keys: int
     """Number of keys that the rule applies to."""
     broken: int = 0
+    """The number of violations."""
     unjudged: int = 0
     gap: Doubt | None = None
-    """Which keys were not listed; then the rule is not kept."""
+    """Which keys were not listed; if set, the rule cannot pass."""
     beyond: str = ""
     """Why the rule does not apply here."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WaivedKeys:
-    """Holds a violation, or a reason why keys could not be checked, that a waiver accepts."""
+    """A violation, or a reason why keys could not be checked, that a waiver accepts."""
 
     rule_id: str
     says: str
@@ -119,7 +124,7 @@ def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> Lint
     if not isinstance(records.reports, Doubt):
         keys = [with_reported_attributes(key, records.reports) for key in keys]
     checks = {rule: check for rule, check in _applicable_checks(keys, wanted, records).items() if rule in wanted.rules}
-    outcomes = list(_results(keys, checks, wanted))
+    outcomes = list(_run_checks(keys, checks, wanted))
     findings = _violations(keys, outcomes)
     unjudged = tuple(_unjudged_keys(outcomes))
     class_counts = Counter(key.identity.object_class for key in keys)
@@ -136,34 +141,35 @@ def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> Lint
         for rule in RULES
         if rule in wanted.rules
     )
-    counted_rules = tuple(with_counts(judged, findings, unjudged) for judged in rules)
+    counted_rules = tuple(with_counts(result, findings, unjudged) for result in rules)
     return LintResult(findings=findings, unjudged=unjudged, rules=counted_rules, scope=records.scope)
 
 
-def with_counts(judged: RuleResult, findings: Sequence[Violation], unjudged: Sequence[Unjudged]) -> RuleResult:
+def with_counts(result: RuleResult, findings: Sequence[Violation], unjudged: Sequence[Unjudged]) -> RuleResult:
     """Return the result of a rule with its number of violations and of keys that could not be checked."""
     return replace(
-        judged,
-        broken=sum(finding.rule is judged.rule for finding in findings),
-        unjudged=sum(len(group.keys) for group in unjudged if group.rule is judged.rule),
+        result,
+        broken=sum(finding.rule is result.rule for finding in findings),
+        unjudged=sum(len(group.keys) for group in unjudged if group.rule is result.rule),
     )
 
 
-def _applicable_checks(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
+def _applicable_checks(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
     """Return how to check each rule that applies here."""
     checks = {
         **RULE_CHECKS,
-        "KY-07": age_check(records.births, keys, wanted.periods, records.now, records.cluster_created),
+        "KY-07": age_check(records.births, keys, options.periods, records.now, records.cluster_created),
         "KY-08": label_check(keys, partial(users_of, reports=records.reports, user=records.user)),
-        "KY-09": sharing_check(records.reports, wanted.few, wanted.guarded),
+        "KY-09": sharing_check(records.reports, options.few, options.guarded),
     }
     return {rule: check for rule, check in checks.items() if rule not in records.beyond}
 
 
-def _results(keys: Sequence[Key], checks: Mapping[str, RuleCheck], wanted: LintOptions) -> Iterator[_Outcome]:
+def _run_checks(keys: Sequence[Key], checks: Mapping[str, RuleCheck], options: LintOptions) -> Iterator[_Outcome]:
+    """Yield each violation and doubt with its rule and key. Keys named by --allow skip the extraction rules."""
     for key in keys:
         label = text(key.identity.label)
-        exempt = any(fnmatchcase(label, pattern) for pattern in wanted.allow)
+        exempt = any(fnmatchcase(label, pattern) for pattern in options.allow)
         for rule, check in checks.items():
             if key.identity.object_class not in check.classes or (exempt and rule in _EXTRACTION_RULES):
                 continue
@@ -175,7 +181,8 @@ def _results(keys: Sequence[Key], checks: Mapping[str, RuleCheck], wanted: LintO
 def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Violation, ...]:
     """Return the violations, worst first, without those of a public key that its private key has too.
 
-    `keys` are all that were listed: they decide how exactly a key must be named.
+    Args:
+        keys: All listed keys; they decide whether a key's URI needs a fingerprint.
     """
     broken = [(rule, key, outcome) for rule, key, outcome in outcomes if isinstance(outcome, Broken)]
     violated = {(rule.rule_id, key.identity, key.owner) for rule, key, _ in broken}

@@ -1,6 +1,7 @@
-"""The rules for keys, KY-01 to KY-10: what is required, why, and how to fix a violation.
+"""The catalogue of the `key lint` rules KY-01 to KY-10: what each requires, why, and how to fix a violation.
 
-`attribute_checks`, `key_age` and `sharing` find violations; `lint` combines the results.
+The checks are in `attribute_checks`, `key_age` and `sharing`. For each key they return `Broken`, `Doubt` or None.
+`lint` combines a `Broken` with its rule and key into a `Violation`.
 """
 
 from __future__ import annotations
@@ -42,11 +43,11 @@ class Violation:
     saw: str
     """The violation, such as `is extractable`."""
     step: str = ""
-    """The next step, if the rule's own does not fit."""
+    """The fix for this key, if the rule's general one does not fit; otherwise empty."""
     stops: str = ""
     """What no longer works after the fix."""
     fingerprint: str = ""
-    """The `x-fingerprint` of its URI."""
+    """The `x-fingerprint` that makes the key's URI unique; empty if none is needed."""
     surplus_use: str = ""
     """The use to turn off, if the key combines two that conflict."""
     is_overshared: bool = False
@@ -59,14 +60,17 @@ class Violation:
 
 
 class Doubt(NamedTuple):
-    """Why a rule could not be checked, and how to make that possible."""
+    """Why something could not be checked or read, and how to make that possible."""
 
     why: str
     fix: str
 
 
 class Broken(NamedTuple):
-    """How a key violates a rule, with its own next step if needed."""
+    """A check's result for a key that violates its rule.
+
+    `saw` is the violation, and `step` an optional specific fix.
+    """
 
     saw: str
     step: str = ""
@@ -74,11 +78,13 @@ class Broken(NamedTuple):
     """The use to turn off, if the key combines two that conflict."""
     is_overshared: bool = False
     stops: str = ""
-    """What no longer works after its own step."""
+    """What no longer works after the fix in `step`."""
 
 
 TRUST_WRAPPING_KEY = Command("key set", Blank("WRAPPING_KEY"), "trusted=true", cluster=SAME_CLUSTER)
-_DISABLED = "applications can no longer use the disabled key, not even to decrypt, unwrap or verify what it protected"
+_DISABLING_STOPS = (
+    "applications can no longer use the disabled key, not even to decrypt, unwrap or verify what it protected"
+)
 
 RULES = {
     rule.rule_id: rule
@@ -121,7 +127,7 @@ RULES = {
             why="a copy of it can unwrap everything that it wrapped",
             fix="wrap its keys again with a trusted, non-extractable key; "
             + Command("key disable", Blank("KEY"), cluster=SAME_CLUSTER),
-            stops=_DISABLED,
+            stops=_DISABLING_STOPS,
             basis="dual control",
         ),
         Rule(
@@ -134,7 +140,7 @@ RULES = {
             )
             + ", or another approved type; "
             + Command("key disable", Blank("KEY"), cluster=SAME_CLUSTER),
-            stops=_DISABLED,
+            stops=_DISABLING_STOPS,
             basis="NIST SP 800-57 part 1, tables 2 and 4; SP 800-131A; SP 800-186",
         ),
         Rule(
@@ -181,4 +187,4 @@ RULES = {
         ),
     )
 }
-"""By id."""
+"""All rules, by id."""

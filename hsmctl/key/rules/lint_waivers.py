@@ -1,4 +1,9 @@
-"""Takes what the context's waivers accept out of the result of the rules for keys."""
+"""Applies the operator's waivers to the result of `key lint`.
+
+A *waiver* is a setting that accepts a rule's findings until a date, optionally only for some keys, users or clusters.
+It can also accept keys that could not be checked. Accepted findings move to `LintResult.waived`, and waivers that have
+expired or match nothing cause a warning.
+"""
 
 from __future__ import annotations
 
@@ -15,18 +20,23 @@ from hsmctl.token.rules.key import Key, text
 
 
 def key_name(key: Key) -> str:
-    """Return what a waiver and a finding of the posture check call a key."""
+    """Return the name of a key in waivers and posture findings: its label, or else its id in hex."""
     return text(key.identity.label) or key.identity.key_id.hex()
 
 
 def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str], today: date) -> LintResult:
-    """Return the result with the accepted findings under `waived`; `place_names` are those of the cluster or token."""
+    """Return the result with the accepted findings moved to `waived`.
+
+    Args:
+        place_names: The names of the cluster or token, by which a waiver can refer to it.
+    """
     if not waivers:
         return result
     names_by_finding: dict[tuple[str, str, Waiver], list[str]] = defaultdict(list)
     expired: dict[Waiver, None] = {}
 
     def waive(rule_id: str, says: str, name: str, kind: str = "") -> bool:
+        """Return whether an unexpired waiver accepts this finding, and record the finding or the expired waiver."""
         waiver = longest_waiver(waivers, rule_id, (name, kind), place_names)
         if waiver is None:
             return False
@@ -47,29 +57,36 @@ def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Se
             unjudged.append(replace(group, keys=keys))
     missing_user = result.scope.only_missing_user if result.scope else ""
     rules = []
-    for judged in result.rules:
-        gap = judged.gap
-        if gap and waive(judged.rule.rule_id, gap.why, missing_user):
+    for rule_result in result.rules:
+        gap = rule_result.gap
+        if gap and waive(rule_result.rule.rule_id, gap.why, missing_user):
             gap = None
-        rules.append(with_counts(replace(judged, gap=gap), findings, unjudged))
+        rules.append(with_counts(replace(rule_result, gap=gap), findings, unjudged))
     waived = tuple(
         WaivedKeys(rule_id=rule_id, says=says, waiver=waiver, names=tuple(sorted(filter(None, names))))
         for (rule_id, says, waiver), names in names_by_finding.items()
     )
     result = replace(result, findings=tuple(findings), unjudged=tuple(unjudged), rules=tuple(rules), waived=waived)
     warnings = [f"the waiver of {waiver.rule} expired on {waiver.until:%Y-%m-%d}" for waiver in expired]
-    warnings += _idle_warnings(result, [waiver for waiver in waivers if waiver not in expired], place_names)
+    warnings += _unmatched_waiver_warnings(result, [waiver for waiver in waivers if waiver not in expired], place_names)
     return replace(result, waiver_warnings=tuple(warnings))
 
 
-def _idle_warnings(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str]) -> list[str]:
-    """Name the waivers that match nothing. One of a rule that passes here may be meant for another cluster."""
+def _unmatched_waiver_warnings(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str]) -> list[str]:
+    """Return warnings about waivers that name an unknown rule or match nothing.
+
+    A waiver of a rule that passes here gets no warning, because it may be meant for another cluster.
+    """
     warnings = unknown_rule_warnings((waiver for waiver in waivers if waiver.is_for_keys), RULES)
-    open_rules = [judged.rule.rule_id for judged in result.rules if judged.broken or judged.unjudged or judged.gap]
+    open_rules = [
+        rule_result.rule.rule_id
+        for rule_result in result.rules
+        if rule_result.broken or rule_result.unjudged or rule_result.gap
+    ]
     known_names = [UNKNOWN_AGE, *(name for group in result.waived for name in group.names)]
-    idle = (
+    unmatched = (
         waiver
         for waiver in waivers
         if any(map(waiver.is_for, open_rules)) and not waiver.covers(known_names, place_names)
     )
-    return warnings + [waiver.unmatched_warning for waiver in idle]
+    return warnings + [waiver.unmatched_warning for waiver in unmatched]

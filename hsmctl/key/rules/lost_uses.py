@@ -1,4 +1,7 @@
-"""What stops working when a key loses a permission."""
+"""The sentences that tell the operator what stops working when a key loses a permission or gets a quorum.
+
+The plan of `key set` shows them as warnings, and `key lint` shows them beside its suggested fixes.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +22,9 @@ _WHAT_STOPS: Mapping[tuple[str, bool | bytes], str] = {
     ("extractable", False): "the key can no longer be exported or copied to another cluster or token",
     ("wrap_with_trusted", True): "the key can no longer be exported or copied with an untrusted wrapping key",
 }
+"""The consequence of each attribute and its new value."""
 
 
 def what_stops(settings: Mapping[str, bool | bytes]) -> str:
-    """What no longer works once a key gets these values; empty if they take nothing away."""
+    """Return what no longer works once a key gets these attribute values; empty if they take nothing away."""
     return ", and ".join(effect for (name, value), effect in _WHAT_STOPS.items() if settings.get(name) == value)

@@ -1,6 +1,9 @@
-"""What a clone lacks, and what stands in the way of replicating it (user guide, key replicate and user replicate).
+"""Decides which keys and users a clone of a cluster lacks, and what prevents replicating them.
 
-A key has the same key reference on a cluster and its clones. A key that the clone holds is never replaced.
+`KeyReplication` reads both clusters with cloudhsm-cli into `ClusterContent`, and puts the preconditions from here into
+the plan of `key copy --replicate`. A key has the same key reference on a cluster and its clones, and a key that the
+clone holds is never replaced. *Coverage* is cloudhsm-cli's word for whether every HSM has a key or user. See the user
+guide on key replicate and user replicate.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
-_FIRST_TYPE = "hsm1.medium"
+_OLD_HSM_TYPE = "hsm1.medium"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +31,7 @@ class ClusterContent:
     cluster: Cluster
     host: str
     connected: int
+    """The number of HSMs to which the client host is connected."""
     users: Mapping[str, HsmUser]
     user_approvals: int | None
     """The approvals that a change of users needs; None if the HSMs disagree."""
@@ -41,7 +45,7 @@ class ClusterContent:
 
 
 def key_name(key: ReportedKey) -> str:
-    """The label or the reference; a public key is marked, because it can have the label of its private key."""
+    """Return the key's label, or else its reference; a public key is marked, as it can share its pair's label."""
     name = printable(brief(key.label)) or key.reference
     if _is_public(key):
         return f"{name} (public)"
@@ -49,17 +53,19 @@ def key_name(key: ReportedKey) -> str:
 
 
 def chosen_keys(keys: Sequence[ReportedKey], choose: Callable[[Sequence[Key]], Sequence[Key]]) -> list[ReportedKey]:
-    """The keys that names or a filter choose, with the public keys that belong to them."""
+    """Return the reports of the keys that `choose` selects, and of the public keys that belong to them."""
     keys_by_reference = {
         key.reference: _as_key(identity, key) for identity, reports in reports_of(keys).items() for key in reports
     }
-    wanted = set(choose(list(keys_by_reference.values())))
-    chosen = [key for key in keys if keys_by_reference.get(key.reference) in wanted]
-    pairs = {_pair(key) for key in chosen if key.object_class == ObjectClass.PRIVATE and key.check_value}
+    selected_keys = set(choose(list(keys_by_reference.values())))
+    selected_reports = [key for key in keys if keys_by_reference.get(key.reference) in selected_keys]
+    pairs = {
+        _pair_signature(key) for key in selected_reports if key.object_class == ObjectClass.PRIVATE and key.check_value
+    }
     return [
         key
         for key in keys
-        if keys_by_reference.get(key.reference) in wanted or (_is_public(key) and _pair(key) in pairs)
+        if keys_by_reference.get(key.reference) in selected_keys or (_is_public(key) and _pair_signature(key) in pairs)
     ]
 
 
@@ -78,27 +84,29 @@ def _is_public(key: ReportedKey) -> bool:
     return key.object_class == ObjectClass.PUBLIC
 
 
-def _pair(key: ReportedKey) -> tuple[str, ...]:
-    """What both halves of a pair have in common; those of cloudhsm-cli have no id and two labels."""
+def _pair_signature(key: ReportedKey) -> tuple[str, ...]:
+    """Return the values that both halves of a pair share. Pairs from cloudhsm-cli have no id and different labels."""
     return key.key_type, key.check_value, *key.owners
 
 
 def differences(key: ReportedKey, copy: ReportedKey) -> list[str]:
-    """What differs between a key and its copy, among what both clusters report."""
+    """Return the names of the properties in which a key and its copy differ, among those both clusters report."""
     names = [name for name, value in key.attributes.items() if copy.attributes.get(name, value) != value]
     users = {"owner": key.owners.keys() != copy.owners.keys(), "sharing": key.shared.keys() != copy.shared.keys()}
     return [*names, *(name for name, differs in users.items() if differs)]
 
 
 def is_replicated(key: ReportedKey, clone: ClusterContent) -> bool:
-    """Whether every connected HSM of the clone has the key as it is."""
+    """Return whether every connected HSM of the clone has an identical copy of the key."""
     copy = clone.keys.get(key.reference)
     return copy is not None and copy.coverage == FULL and not differences(key, copy)
 
 
 def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: ClusterContent) -> dict[str, Precondition]:
-    """Why keys that are not replicated yet cannot be, by reference."""
-    names_only_on_clone = {_name(key) for key in clone.keys.values() if key.reference not in source.keys and key.label}
+    """Return a failed precondition for each of `keys` that cannot be replicated, by key reference."""
+    names_only_on_clone = {
+        _class_id_and_label(key) for key in clone.keys.values() if key.reference not in source.keys and key.label
+    }
     failures = {}
     for key in keys:
         copy = clone.keys.get(key.reference)
@@ -108,7 +116,7 @@ def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: Cluste
         elif copy and (differing := differences(key, copy)):
             why = f"{clone.cluster_id} has it with different {', '.join(differing)}"
             fix = "change it on one of the clusters; hsmctl never overwrites a key"
-        elif not copy and _name(key) in names_only_on_clone:
+        elif not copy and _class_id_and_label(key) in names_only_on_clone:
             why = f"{clone.cluster_id} has another key with its class, id and label"
             fix = Command("key rename", key.label, Blank("NEW"), cluster=source.cluster_id)
         else:
@@ -123,12 +131,12 @@ def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: Cluste
     return failures
 
 
-def _name(key: ReportedKey) -> tuple[object, ...]:
+def _class_id_and_label(key: ReportedKey) -> tuple[object, ...]:
     return key.object_class, key.attributes.get("id"), key.label
 
 
 def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Precondition]:
-    """Whether the clusters are clones, and the client host reaches all their HSMs."""
+    """Yield the preconditions that the clusters are clones, and that the client host reaches all their HSMs."""
     certificate = source.cluster.certificates.cluster
     related = bool(certificate) and certificate == clone.cluster.certificates.cluster
     certificates = "the same cluster certificate" if related else "different cluster certificates"
@@ -144,7 +152,7 @@ def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Pr
 
 
 def check_reached(content: ClusterContent, *, is_source: bool = False) -> Precondition:
-    """Whether the client host reaches every HSM: cloudhsm-cli reads and changes only those that it does.
+    """Return the precondition that the client host reaches every HSM; cloudhsm-cli skips those that it does not.
 
     A DEGRADED HSM of the source need not be reached, so that its failure does not prevent saving the keys.
     """
@@ -171,7 +179,7 @@ def check_reached(content: ClusterContent, *, is_source: bool = False) -> Precon
 
 
 def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterContent) -> Iterator[Precondition]:
-    """What prevents these crypto users from being on every HSM of the clone."""
+    """Yield failed preconditions for whatever keeps the `needed` crypto users from being on every HSM of the clone."""
     for name in needed:
         holder = clone if name in clone.users else source
         user = holder.users.get(name)
@@ -186,15 +194,15 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
             problem=f"{name} is not a crypto user on every HSM of {holder.cluster_id}",
             holds=False,
             why=why,
-            fix=Command("user list", cluster=holder.cluster_id, options=_in_region(holder, source)),
+            fix=Command("user list", cluster=holder.cluster_id, options=_region_option(holder, source)),
         )
     missing = [name for name in needed if name not in clone.users]
-    older = clone.cluster.hsm_type == _FIRST_TYPE != source.cluster.hsm_type
+    older = clone.cluster.hsm_type == _OLD_HSM_TYPE != source.cluster.hsm_type
     if missing and (older or clone.user_approvals != 0):
-        options = {"--role": "crypto-user", **_in_region(clone, source)}
+        options = {"--role": "crypto-user", **_region_option(clone, source)}
         create = Command("user create", missing[0], cluster=clone.cluster_id, options=options)
         if older:
-            why = f"it is {_FIRST_TYPE}"
+            why = f"it is {_OLD_HSM_TYPE}"
             fix = create
         else:
             why = "user changes there require quorum approval, which user replicate does not support"
@@ -212,7 +220,7 @@ def _is_inconsistent(user: HsmUser) -> bool:
     return INCONSISTENT in (user.locked, user.mfa, user.quorum)
 
 
-def _in_region(content: ClusterContent, source: ClusterContent) -> dict[str, str]:
+def _region_option(content: ClusterContent, source: ClusterContent) -> dict[str, str]:
     if content.cluster.region == source.cluster.region:
         return {}
     return {"--region": content.cluster.region}

@@ -1,4 +1,8 @@
-"""Whether a backup can restore keys after their deletion. Only a backup that is newer than a key contains it."""
+"""Tells the operator, in the plan of `key delete`, whether a backup could restore the keys.
+
+Only a backup that is newer than a key contains it. CloudHSM stores no creation date, so the latest READY backup is
+compared with each key's *origin*: the time at which hsmctl created, imported or first saw it.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +19,7 @@ _MOST_NAMED = 5
 def backup_warnings(
     backups: Iterable[Backup], retention_days: int | None, keys: Sequence[Key], origins: KeyOrigins
 ) -> Iterator[str]:
-    """Yield the warnings of a deletion's plan: whether the latest READY backup contains `keys`, and when it expires.
-
-    `retention_days` is how long the cluster keeps its backups. `origins` says when each key was made or first seen.
-    """
+    """Yield warnings that say which keys the latest backup lacks or may lack, and when it expires."""
     ready_by_time = {
         backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created
     }
@@ -35,13 +36,13 @@ def backup_warnings(
     other_keys = [(key, is_in_backup) for key, is_in_backup in in_backup if str(key.identity) not in newer_names]
     keys_of_unknown_age = [key for key, is_in_backup in other_keys if is_in_backup is None]
     if newer_keys:
-        key_names = _names(newer_keys)
+        key_names = _key_names_text(newer_keys)
         yield f"no backup contains {key_names}: the latest, {name}, predates it. AWS takes a backup every 24 hours"
     if other_keys:
         doubt = ""
         if keys_of_unknown_age:
-            doubt = f" It may predate {_names(keys_of_unknown_age)}, whose age is unknown."
-        expiry = _expiry(backup, backup_time, retention_days)
+            doubt = f" It may predate {_key_names_text(keys_of_unknown_age)}, whose age is unknown."
+        expiry = _expiry_text(backup, backup_time, retention_days)
         yield (
             f"latest backup: {name}, which {expiry}.{doubt} To restore a key,"
             " create a cluster from the backup (CreateCluster --source-backup-id)"
@@ -50,7 +51,7 @@ def backup_warnings(
 
 
 def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
-    """Return where a key came from. The journal records a generated key pair under its private key."""
+    """Return a key's origin. The journal records a generated pair under the identity of its private key."""
     if key.identity.object_class is ObjectClass.PUBLIC:
         pair = origins.get(key.identity._replace(object_class=ObjectClass.PRIVATE))
         if pair and pair.made:
@@ -69,7 +70,7 @@ def _is_in_backup(origin: KeyOrigin | None, backup_time: datetime) -> bool | Non
     return None  # first seen after the backup, but it may be older
 
 
-def _expiry(backup: Backup, backup_time: datetime, retention_days: int | None) -> str:
+def _expiry_text(backup: Backup, backup_time: datetime, retention_days: int | None) -> str:
     if backup.never_expires:
         return "does not expire"
     if retention_days:
@@ -77,7 +78,7 @@ def _expiry(backup: Backup, backup_time: datetime, retention_days: int | None) -
     return "is kept until someone deletes it"
 
 
-def _names(keys: Sequence[Key]) -> str:
+def _key_names_text(keys: Sequence[Key]) -> str:
     names = list(dict.fromkeys(str(key.identity) for key in keys))
     first_names = ", ".join(names[:_MOST_NAMED])
     if len(names) > _MOST_NAMED:

@@ -1,4 +1,9 @@
-"""The rights of a key: which value of an attribute permits less, and where a key has more rights than it should."""
+"""Compares the rights that a key has with those that it should have.
+
+*Rights* are the boolean attributes that permit something: uses such as sign, and values such as extractable=true or
+sensitive=false. Some tokens ignore parts of a template, so `new_keys.py` removes the `excess_rights` from every new
+key. Copies and rotations use `restrictions_of` to pass an original's restrictions on.
+"""
 
 from __future__ import annotations
 
@@ -15,27 +20,41 @@ _RESTRICTIONS = {
     "modifiable": False,
 }
 """Restrictions that a key passes on to its copy or replacement."""
-_NARROW = {"sensitive": True, "extractable": False, "private": True, **dict.fromkeys(USES, False), **_RESTRICTIONS}
-"""The value that permits less, in the order in which to set them: `modifiable` ends all changes."""
+_RESTRICTIVE_VALUES = {
+    "sensitive": True,
+    "extractable": False,
+    "private": True,
+    **dict.fromkeys(USES, False),
+    **_RESTRICTIONS,
+}
+"""For each attribute the value that permits less, in the order of setting: `modifiable` ends all changes."""
 
 
 def restrictions_of(key: Key) -> dict[str, bool]:
-    """The restrictions that a key is reported to have, apart from its uses."""
-    return {name: value for name, value in _RESTRICTIONS.items() if _has(key, name, value=value)}
+    """Return the restrictions that a key is reported to have, apart from its uses."""
+    return {name: value for name, value in _RESTRICTIONS.items() if _has_value(key, name, value=value)}
 
 
 def excess_rights(key: Key, wanted: Mapping[str, object]) -> dict[str, bool]:
-    """The attributes to set so that a new key has no more rights than `wanted` gives it. It is never trusted."""
+    """Return the attribute values to set so that a new key has no more rights than the template `wanted`.
+
+    A new key must never be trusted.
+    """
     if key.identity.object_class not in HALVES:
         return {}
-    required = {"trusted": False, **{name: value for name, value in _NARROW.items() if wanted.get(name) is value}}
+    required = {
+        "trusted": False,
+        **{name: value for name, value in _RESTRICTIVE_VALUES.items() if wanted.get(name) is value},
+    }
     # A use that a token does not report does not exist there; a protection that it does not report is missing.
     absent = key.unknown & {*USES, "trusted"}
-    return {name: value for name, value in required.items() if name not in absent and not _has(key, name, value=value)}
+    return {
+        name: value for name, value in required.items() if name not in absent and not _has_value(key, name, value=value)
+    }
 
 
 def rights_of_spec(spec: KeySpec, object_class: ObjectClass) -> dict[str, bool]:
-    """The attributes that one object of a generated key should have."""
+    """Return the attributes that the object of this class should have when `spec` is generated."""
     protections = {"private": True, "sensitive": True, "extractable": spec.extractable}
     rights = {} if object_class is ObjectClass.PUBLIC else protections
     if spec.attributes is None:
@@ -48,9 +67,9 @@ def rights_of_spec(spec: KeySpec, object_class: ObjectClass) -> dict[str, bool]:
 
 
 def as_words(attributes: Mapping[str, bool]) -> str:
-    """Attributes as they are typed: `sensitive=true, decrypt=false`."""
+    """Format attributes as the operator types them: `sensitive=true, decrypt=false`."""
     return ", ".join(f"{name}={str(value).lower()}" for name, value in attributes.items())
 
 
-def _has(key: Key, name: str, *, value: bool) -> bool:
+def _has_value(key: Key, name: str, *, value: bool) -> bool:
     return name not in key.unknown and (name in key.attributes) is value

@@ -1,4 +1,9 @@
-"""Who must be able to use the key that replaces a cluster's key, and when it cannot be protected as the old one is."""
+"""Decides which users and quorum the new key of `key rotate` gets, and checks that this is possible.
+
+`KeyRotation` passes cloudhsm-cli's report of the old key, and puts the resulting preconditions into its plan. Just
+before the old key is disabled, `still_same_users` confirms that all of its users have the new key. The `Inputs` classes
+are the stored form of what those later checks need.
+"""
 
 from __future__ import annotations
 
@@ -15,27 +20,30 @@ from hsmctl.host.rules.user import FULL
 from hsmctl.key.rules.key_access import KeyAccess
 
 SAME_USERS = "rotated-key-users"
-"""The key of the precondition before the old key is disabled."""
+"""The identifier of the precondition that is checked again before the old key is disabled."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class FreeLabelsInputs(Inputs):
-    """Holds the labels that the old key is to get, in hex, for the first renaming of a rotation."""
+    """The labels that the old key is to get, in hex; the first renaming step checks that they are free."""
 
     free_labels: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
 class SameUsersInputs(Inputs):
-    """The two keys of a rotation, beside their token."""
+    """Identifies the old and the new key for the `SAME_USERS` check."""
 
     old_reference: str
     new_id: str
-    """In hex."""
+    """The new key's id, in hex."""
 
 
 def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
-    """Return the users and the quorum of a key's replacement; who rotates it can be a user it is only shared with."""
+    """Return the users and the quorum for the replacement of `old`.
+
+    `new_owner` may be a user with whom the old key is only shared; the old owner then becomes a shared user.
+    """
     users = tuple(sorted({*old.owners, *old.shared} - {new_owner}))
     return KeyAccess(
         users=users, use_quorum=approvals(old.use_quorum or 0), manage_quorum=approvals(old.manage_quorum or 0)
@@ -43,7 +51,7 @@ def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
 
 
 def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
-    """Yield what keeps a new key from getting the quorum and the users of this one."""
+    """Yield failed preconditions for whatever keeps a new key from getting the quorum and users of `old`."""
     name = printable(old.label) or old.reference
     if old.manage_quorum is None:
         yield Precondition(
@@ -81,15 +89,15 @@ def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) 
 
 
 def _unmet_for_quorum(old: ReportedKey, name: str) -> Iterator[Precondition]:
-    """Check the quorum of a new key, which needs both values or none, and at least as many users."""
+    """Yield a failure unless the quorum suits a new key: both values or neither, and no more than it has users."""
     values = (approvals(old.use_quorum or 0), approvals(old.manage_quorum or 0))
-    users = len({*old.owners, *old.shared})
-    if any(values) and not (all(values) and max(values) <= users):
+    user_count = len({*old.owners, *old.shared})
+    if any(values) and not (all(values) and max(values) <= user_count):
         yield Precondition(
             what=f"a new key can have the quorum of {name}",
             problem=f"a new key cannot have the quorum of {name}",
             holds=False,
-            why=f"use {values[0]}, manage {values[1]}, {counted(users, 'user')}; each must be 2 to that number",
+            why=f"use {values[0]}, manage {values[1]}, {counted(user_count, 'user')}; each must be 2 to that number",
             fix="create the new key with "
             + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("LABEL")})
             + ", and add --share-with USER and --use-quorum N",

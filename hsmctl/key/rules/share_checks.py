@@ -1,4 +1,9 @@
-"""When a key can be shared or unshared (user guide, cloudhsm_cli-key-share and key-quorum-auth-chsm-cli)."""
+"""The preconditions for sharing and unsharing a key of a cluster, and for other changes that need its owner.
+
+The key services pass cloudhsm-cli's reports of keys and users, and put the results into their plans. *Coverage* says
+whether every HSM has a key, a user or a share. A key with a quorum needs approvals from its owner and shared users, who
+sign a *bundle* file. See the user guide, cloudhsm_cli-key-share and key-quorum-auth-chsm-cli.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 
 MOST_USERS = 7
 """How many users a key can be shared with, beside its owner."""
-_REGISTER = Command("quorum register", Blank("USER"), cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
+_REGISTER_COMMAND = Command("quorum register", Blank("USER"), cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,14 +32,14 @@ class ShareInputs(Inputs):
     reference: str = ""
     """Empty for a key that an earlier step creates; `new_key` then names it."""
     new_key: str | None = None
-    """As class:id:label, with id and label in hex."""
+    """A key that an earlier step creates, as `class:id:label` with id and label in hex."""
     with_user: str
     bundle: str = ""
     """The bundle file for approvals, if they are needed."""
 
     @classmethod
     def for_new_key(cls, identity: Identity, user: str) -> ShareInputs:
-        """The inputs for a key that has no key-reference yet."""
+        """Return the inputs for a key that does not exist yet and so has no key reference."""
         return cls(new_key=f"{identity.object_class}:{identity.key_id.hex()}:{identity.label.hex()}", with_user=user)
 
     @property
@@ -48,7 +53,7 @@ class ShareInputs(Inputs):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharingWanted:
-    """With whom keys are to be shared, or no longer."""
+    """The requested change: share keys with `users` if `shared` is true, otherwise unshare them."""
 
     users: tuple[str, ...]
     shared: bool
@@ -61,19 +66,22 @@ class SharingWanted:
 
 
 def is_as_wanted(key: ReportedKey, user: str, *, shared: bool) -> bool:
-    """Whether every connected HSM shares the key with the user, or none does. A public key needs no sharing."""
+    """Return whether the key is shared with `user` on every connected HSM, or if `shared` is false on none.
+
+    A public key always counts as shared, because every user can use it.
+    """
     if shared:
         return key.object_class == ObjectClass.PUBLIC or key.shared.get(user) == FULL
     return user not in key.shared
 
 
 def key_approvers(key: ReportedKey, users: Sequence[HsmUser]) -> tuple[str, ...]:
-    """Who can approve for a key: its owner and the users it is shared with, if every HSM has their registration."""
+    """Return who can approve for a key: its owner and shared users, if registered for quorum on every HSM."""
     return tuple(user.name for user in users if user.quorum == ENABLED and user.name in {*key.owners, *key.shared})
 
 
 def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
-    """Whether keys can be shared with a user."""
+    """Return the precondition that `user` is a crypto user other than `owner` and, to share, is on every HSM."""
     what = f"{user.name} is another crypto user"
     problem = f"cannot change sharing with {user.name}"
     if user.role != Role.CRYPTO_USER or user.name == owner:
@@ -81,18 +89,18 @@ def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
             why = "it is the user of this context"
         else:
             why = f"its role is {user.role}"
-        return _failed(what, problem, why, Command("user list", cluster=SAME_CLUSTER))
+        return _failed_precondition(what, problem, why, Command("user list", cluster=SAME_CLUSTER))
     if shared and user.coverage != FULL:
-        return _failed(
+        return _failed_precondition(
             what, problem, "it is missing on at least one HSM", Command("user repair", user.name, cluster=SAME_CLUSTER)
         )
     return Precondition(what=what, holds=True, grade=Grade.REPORTED)
 
 
 def too_many_users(name: str, users: Collection[str]) -> Iterator[Precondition]:
-    """The failed check if a key would be shared with more users than CloudHSM allows."""
+    """Yield a failure if the key `name` would be shared with more users than CloudHSM allows."""
     if len(users) > MOST_USERS:
-        yield _failed(
+        yield _failed_precondition(
             f"{name} is shared with at most {MOST_USERS} users",
             f"{name} would be shared with {len(users)} users",
             f"CloudHSM shares a key with at most {MOST_USERS} users beside its owner",
@@ -102,27 +110,27 @@ def too_many_users(name: str, users: Collection[str]) -> Iterator[Precondition]:
 
 
 def not_owned(key: ReportedKey, user: str) -> Precondition:
-    """The failed check of a user who sees a key, but cannot change or delete it."""
+    """Return the failed precondition for a user who sees a key but does not own it."""
     name = printable(key.label) or key.reference
     owner = printable(key.owner)
-    failed = _failed(
+    failure = _failed_precondition(
         f"{user} owns {name}",
         f"{user} does not own {name}",
         f"it belongs to {owner or 'another user'}, and only the owner can change or delete a key",
         f"to act as its owner, add --crypto-user {owner or 'USER'}",
         f"not owned by {user}",
     )
-    return replace(failed, key_label=name)
+    return replace(failure, key_label=name)
 
 
 def owner_checks(keys: Iterable[ReportedKey | None], user: str) -> tuple[Precondition, ...]:
-    """A failed check for each key that is reported to belong to another user; one for both halves of a pair."""
+    """Return a failure for each key that is reported to belong to another user; one for both halves of a pair."""
     failures = (not_owned(key, user) for key in keys if key and key.owners and user not in key.owners)
     return tuple({(failure.key_label, failure.why): failure for failure in failures}.values())
 
 
 def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]) -> list[Precondition]:
-    """What must hold to change who shares a key; `owner` is the user who logs in."""
+    """Return the preconditions for changing who shares a key; `owner` is the user who logs in."""
     name = printable(key.label) or key.reference
     return [replace(check, key_label=name) for check in _key_checks(key, name, owner, wanted, users)]
 
@@ -135,7 +143,7 @@ def _key_checks(
     if owner not in key.owners:
         yield not_owned(key, owner)
     if key.coverage != FULL:
-        yield _failed(
+        yield _failed_precondition(
             f"every HSM has {name}",
             f"{name} is not on every HSM",
             f"its coverage is {key.coverage}",
@@ -143,7 +151,7 @@ def _key_checks(
             "not on every HSM",
         )
     if key.manage_quorum is None:
-        yield _failed(
+        yield _failed_precondition(
             f"the quorum of {name} is known",
             f"the quorum of {name} is unknown",
             "the HSMs disagree",
@@ -163,18 +171,18 @@ def _quorum_checks(
     remaining = [approver for approver in approvers if approver not in wanted.users]
     if len(approvers) >= needed and not wanted.shared and len(remaining) < highest_quorum:
         why = f"it needs {highest_quorum} approvals, and {counted(len(remaining), 'approver')} would remain"
-        yield _failed(
+        yield _failed_precondition(
             f"{name} keeps enough approvers",
             f"{name} would have too few approvers",
             why,
-            "first share it with another approver: " + _REGISTER,
+            "first share it with another approver: " + _REGISTER_COMMAND,
             "too few approvers would remain",
         )
     yield from approval_checks(key, users, wanted.bundle)
 
 
 def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> Iterator[Precondition]:
-    """Whether the approvals for a change of the key can be collected; nothing if it needs none."""
+    """Yield the preconditions for collecting the approvals of a change; none if the key needs no approval."""
     needed = approvals(key.manage_quorum or 0)
     if not needed:
         return
@@ -182,7 +190,9 @@ def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> 
     approvers = key_approvers(key, users)
     if len(approvers) < needed:
         why = f"{name} needs approvals ({needed}); its registered approvers: {', '.join(approvers) or 'none'}"
-        too_few = _failed(f"{name} has enough approvers", "too few approvers", why, _REGISTER, "too few approvers")
+        too_few = _failed_precondition(
+            f"{name} has enough approvers", "too few approvers", why, _REGISTER_COMMAND, "too few approvers"
+        )
         yield replace(too_few, key_label=name)
     yield Precondition(
         what=f"a bundle file for the {needed} approvals of {name} is given",
@@ -199,5 +209,5 @@ def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> 
     )
 
 
-def _failed(what: str, problem: str, why: str, fix: str, group: str = "") -> Precondition:
+def _failed_precondition(what: str, problem: str, why: str, fix: str, group: str = "") -> Precondition:
     return Precondition(what=what, problem=problem, holds=False, grade=Grade.REPORTED, why=why, fix=fix, group=group)

@@ -1,4 +1,9 @@
-"""Who shares a key, and whether its use or change needs approvals (KY-09), from cloudhsm-cli's reports."""
+"""Matches cloudhsm-cli's key reports to PKCS#11 keys, and checks sharing and quorums for the lint rule KY-09.
+
+A *report* (`ReportedKey`) has what PKCS#11 does not show: the key's owner, the users it is shared with, and its quorum
+values. Many key services use the matching functions. The check returns `Broken` for a violation, `Doubt` if it cannot
+decide, and None if the key passes.
+"""
 
 from __future__ import annotations
 
@@ -15,22 +20,25 @@ from hsmctl.key.rules.lost_uses import QUORUM_STOPS
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 
 Reports = Mapping[Identity, Sequence[ReportedKey]]
+"""The reports of cloudhsm-cli, by the class, id and label of their keys."""
 FEW = 2
 """Default maximum number of other users that a key may be shared with."""
-_APPROVALS = 2
-"""The minimum that involves more than one person."""
+_MIN_APPROVALS = 2
+"""The smallest quorum that involves more than one person."""
 _NOT_LISTED = Doubt(
     "cloudhsm-cli does not list it", Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
 )
-_SHARED = Doubt(
+_AMBIGUOUS_NAME_DOUBT = Doubt(
     "cloudhsm-cli lists several keys with the same class, id and label",
     Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
 )
-_NO_VALUES = Doubt("cloudhsm-cli does not report its quorum values", "update cloudhsm-cli on the client host")
+_NO_QUORUM_VALUES_DOUBT = Doubt(
+    "cloudhsm-cli does not report its quorum values", "update cloudhsm-cli on the client host"
+)
 
 
 def reports_of(keys: Iterable[ReportedKey]) -> Reports:
-    """cloudhsm-cli's reports by PKCS#11 identity."""
+    """Group cloudhsm-cli's reports by PKCS#11 identity, that is, by class, id and label."""
     reports: dict[Identity, list[ReportedKey]] = defaultdict(list)
     for key in keys:
         identity = reported_identity(key)
@@ -40,30 +48,38 @@ def reports_of(keys: Iterable[ReportedKey]) -> Reports:
 
 
 def reports_about(key: Key, reports: Reports) -> Sequence[ReportedKey]:
-    """Different owners can have keys with the same class, id and label."""
+    """Return the reports with the key's identity and, if known, its owner; different owners can use one name."""
     return [report for report in reports.get(key.identity, ()) if key.owner in ("", report.owner) or not report.owner]
 
 
 def users_of(key: Key, reports: Reports | Doubt, user: str) -> set[str]:
-    """The crypto users that see a key; `user` stands for all who see a public one, and for an unknown owner."""
+    """Return the crypto users that see a key.
+
+    For a public key, or if the owner or the reports are unknown, the result is just `user`.
+    """
     if key.identity.object_class not in SECRET_CLASSES or not key.owner or isinstance(reports, Doubt):
         return {user}
     return {key.owner, *(name for report in reports_about(key, reports) for name in report.shared)}
 
 
 def with_reported_attributes(key: Key, reports: Reports) -> Key:
-    """Add attributes that only cloudhsm-cli reports, if they are the same on every HSM."""
+    """Fill in attributes that PKCS#11 left unknown from the key's report, if they are the same on every HSM."""
     key_reports = reports_about(key, reports)
     if not key.unknown or len(key_reports) != 1:
         return key
     reported_values = {name: key_reports[0].attributes.get(name.replace("_", "-")) for name in key.unknown}
-    true = {name for name, value in reported_values.items() if value is True}
-    false = {name for name, value in reported_values.items() if value is False}
-    return replace(key, attributes=key.attributes | true, unknown=key.unknown - true - false)
+    true_names = {name for name, value in reported_values.items() if value is True}
+    false_names = {name for name, value in reported_values.items() if value is False}
+    return replace(key, attributes=key.attributes | true_names, unknown=key.unknown - true_names - false_names)
 
 
 def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[str]) -> RuleCheck:
-    """How to check KY-09; `guarded` are labels of keys that need approvals, with `*` and `?`."""
+    """Return the check for KY-09.
+
+    Args:
+        share_limit: The largest number of other users that a key may be shared with.
+        guarded: Label patterns, with `*` and `?`, of keys that need approvals in addition to CA keys.
+    """
 
     def result_of(key: Key) -> RuleCheckResult:
         if isinstance(reports, Doubt):
@@ -72,13 +88,13 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
         if not key_reports:
             return _NOT_LISTED
         if len(key_reports) > 1:
-            return _SHARED
+            return _AMBIGUOUS_NAME_DOUBT
         report = key_reports[0]
         users = sorted(report.shared)
         if len(users) > share_limit:
             return Broken(
                 f"is shared with {len(users)} users: {', '.join(users)}",
-                _unshare(report),
+                _unshare_command(report),
                 is_overshared=True,
                 stops="the applications of that user can no longer use the key",
             )
@@ -89,16 +105,16 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
     return RuleCheck(classes=SECRET_CLASSES, result_of=result_of)
 
 
-def _unshare(key: ReportedKey) -> str:
+def _unshare_command(key: ReportedKey) -> str:
     return Command("key unshare", key.reference, cluster=SAME_CLUSTER, options={"--with": Blank("USER")})
 
 
 def _check_approvals(key: Key, report: ReportedKey) -> RuleCheckResult:
-    """Whether more than one person decides; approvals can be required for use, for changes, or for both."""
+    """Check that the key needs more than one approval for its use, for changes, or for both."""
     if report.use_quorum is None or report.manage_quorum is None:
-        return _NO_VALUES
-    most = max(report.use_quorum, report.manage_quorum)
-    if most >= _APPROVALS:
+        return _NO_QUORUM_VALUES_DOUBT
+    highest_quorum = max(report.use_quorum, report.manage_quorum)
+    if highest_quorum >= _MIN_APPROVALS:
         return None
     return Broken("can be used and changed without approvals", _quorum_step(key), stops=QUORUM_STOPS)
 
@@ -106,7 +122,7 @@ def _check_approvals(key: Key, report: ReportedKey) -> RuleCheckResult:
 def _quorum_step(key: Key) -> str:
     """Advise a new key, because only a new key can get a quorum."""
     kind = key.key_type if key.key_type in ("AES", "EC", "RSA") else Blank("TYPE")
-    options = {"--label": Blank("NEW"), "--share-with": Blank("USER"), "--use-quorum": str(_APPROVALS)}
+    options = {"--label": Blank("NEW"), "--share-with": Blank("USER"), "--use-quorum": str(_MIN_APPROVALS)}
     if key.identity.object_class is ObjectClass.PRIVATE and is_named_like_ca(key):
         options = {"--for": "ca", **options}
     generate = Command("key generate", kind, cluster=SAME_CLUSTER, options=options)
@@ -114,7 +130,10 @@ def _quorum_step(key: Key) -> str:
 
 
 def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
-    """Whether the key is a CA key or in `guarded`. A trusted key is neither: with a quorum it could not wrap."""
+    """Return whether the key is named like a CA key or matches `guarded`.
+
+    Being trusted is no reason, because a key with a quorum could not wrap through PKCS#11.
+    """
     label = text(key.identity.label)
     is_guarded = any(fnmatchcase(label, pattern) for pattern in guarded)
     is_ca_key = key.identity.object_class in SECRET_CLASSES and is_named_like_ca(key)
@@ -122,7 +141,7 @@ def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
 
 
 def reported_identity(key: ReportedKey) -> Identity | None:
-    """The PKCS#11 identity of a reported key; None for other objects."""
+    """Return the PKCS#11 class, id and label of a reported key; None for other objects."""
     try:
         key_id = bytes.fromhex(str(key.attributes.get("id", "")).removeprefix("0x"))
         return Identity(ObjectClass(key.object_class), key_id, key.label.encode(errors="surrogateescape"))

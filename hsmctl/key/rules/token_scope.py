@@ -1,4 +1,8 @@
-"""Whose keys the listing of a cluster's token covers, alone or with those that other crypto users have listed."""
+"""Works out whose keys a listing of a cluster covers.
+
+A PKCS#11 listing shows only what one crypto user sees; cloudhsm-cli may add the keys of other users. The resulting
+`KeyScope` names the users who were and were not listed, so that commands can say what their output lacks.
+"""
 
 from __future__ import annotations
 
@@ -18,21 +22,25 @@ def token_scope(
     listed_by: Sequence[str] = (),
     further_keys: int = 0,
 ) -> KeyScope:
-    """The scope of a token's inventory, and of the `further_keys` that the users in `listed_by` have added.
+    """Return the scope of a token's inventory, together with any keys that other users have listed.
 
-    `unlisted` is None if the cluster's users are unknown. The token's own total is more recent than `counted_keys`.
+    Args:
+        unlisted: The users whose keys were not listed; None if the cluster's users are unknown.
+        counted_keys: AWS's count of all keys. The token's own total is more recent and replaces it.
+        listed_by: The users as whom cloudhsm-cli has listed keys.
+        further_keys: The number of keys that those users added to the inventory.
     """
     user = inventory.user.lower()
     listed_by = tuple(dict.fromkeys((user, *listed_by)))
     if inventory.total is not None:
         counted_keys = inventory.total_keys
-    others = None
+    unlisted_users = None
     if unlisted is not None:
-        others = [other for other in unlisted if other.user != user]
+        unlisted_users = [other for other in unlisted if other.user != user]
         if inventory.gap:
             reason = UnlistedReason.PARTLY_LISTED
-            others.append(UnlistedUser(user=user, reason=reason, why=inventory.gap, fix=UNREADABLE_FIX))
+            unlisted_users.append(UnlistedUser(user=user, reason=reason, why=inventory.gap, fix=UNREADABLE_FIX))
     has_hidden_keys = (inventory.total_keys or 0) > inventory.key_count
-    if has_hidden_keys and not others and listed_by == (user,):  # the list of users lacks their owner
-        others = None
-    return KeyScope.of(inventory.key_count + further_keys, listed_by, others, counted_keys)
+    if has_hidden_keys and not unlisted_users and listed_by == (user,):  # no known user can own the hidden keys
+        unlisted_users = None
+    return KeyScope.of(inventory.key_count + further_keys, listed_by, unlisted_users, counted_keys)

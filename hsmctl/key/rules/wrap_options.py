@@ -1,4 +1,8 @@
-"""The options of wrapping and unwrapping, and the algorithm that follows from the keys if none is chosen."""
+"""Holds the options of `key wrap` and `key unwrap`, and chooses the algorithm if the operator named none.
+
+`KeyWrapping` asks a `WrapOptions` for the algorithm that suits the keys, and then for its PKCS#11 mechanism. An option
+that does not apply to the algorithm is refused.
+"""
 
 from __future__ import annotations
 
@@ -33,9 +37,11 @@ class WrapOptions:
     """How to wrap or unwrap."""
 
     algorithm: str | None = None
+    """A name in `WRAPS`; None to choose by the keys."""
     digest: str = "sha256"
     mgf: str = ""
     label: bytes = b""
+    """The label of RSA-OAEP."""
     aad: bytes = b""
     tag_bits: int = 0
     iv: bytes = b""
@@ -49,10 +55,9 @@ class WrapOptions:
             raise UsageError("--iv", why, "give two hex digits for each byte")
 
     def mechanism(self, algorithm: str) -> Mechanism:
-        """The mechanism of an algorithm.
+        """Return the mechanism of an algorithm, with these options as its parameters.
 
-        Raises:
-            UsageError: An option does not fit the algorithm.
+        Raises UsageError if an option does not fit the algorithm.
         """
         only_for(RSA_WRAPS, algorithm, {"--mgf-hash": self.mgf, "--oaep-label": self.label})
         only_for(_GCM_WRAPS, algorithm, {"--aad": self.aad, "--tag-bits": self.tag_bits})
@@ -67,7 +72,10 @@ class WrapOptions:
         return Mechanism(name=WRAPS["rsa-oaep"], hash=self.digest, mgf=self.mgf, label=self.label)
 
     def algorithm_to_wrap(self, key: Key, by: Key) -> str:
-        """The chosen algorithm, or the one for these keys: RSA alone holds only a short secret."""
+        """Return the requested algorithm, or else the one that suits wrapping `key` with the key `by`.
+
+        RSA-OAEP alone can hold only a short secret; anything else needs rsa-aes.
+        """
         if self.algorithm:
             return self.algorithm
         if by.key_type != "RSA":
@@ -78,7 +86,7 @@ class WrapOptions:
         return "rsa-aes"
 
     def algorithm_to_unwrap(self, data: bytes, by: Key) -> str:
-        """The chosen algorithm, or the one that gives so much data with this key."""
+        """Return the requested algorithm, or else infer it from the unwrapping key `by` and the length of `data`."""
         if self.algorithm:
             return self.algorithm
         if by.key_type != "RSA":
@@ -89,5 +97,5 @@ class WrapOptions:
 
 
 def rsa_block_size(key: Key) -> int:
-    """Bytes of an RSA key's output."""
+    """Return the size of an RSA key's output in bytes; 0 if the key's size is unknown."""
     return ((key.bits or 0) + 7) // 8
