@@ -1,4 +1,13 @@
-"""Findings about keys, users and policies: from the cluster's own evidence, and from what earlier commands stored."""
+"""Reports for `status` whether all HSMs of a cluster have the same keys, users and policies.
+
+There are two sources. The *coverage* report is this run's evidence: CloudWatch's counts for each HSM and, with
+`--host`, a client host's report. The *open problems* are what earlier sync checks have stored, and no later one has
+seen fixed. Only those that logged in can name a key.
+
+Both can describe one fault, which should then be reported once. If a stored problem says that the key `orders` is
+missing, a count that is lower by 1 is explained and left out; a count that is lower by 5 is still reported. A *lasting
+gap* is a key count that has been lower than the others for 15 minutes.
+"""
 
 from __future__ import annotations
 
@@ -40,13 +49,14 @@ from hsmctl.sync.rules.problem_findings import current_finding
 from hsmctl.token.rules.hsm_limits import limits
 
 LAST_CHECK = "sync check"
-"""What the finding about the last sync check is about."""
-_ABSENT = (MISSING, LOST, HALF_DELETED)
+"""The value of `Problem.about` in the finding about the last sync check."""
+_ABSENT_CAUSES = (MISSING, LOST, HALF_DELETED)
+"""The causes which mean that an HSM lacks a key."""
 _TOPICS = {Topic.USERS: StatusTopic.USERS, Topic.POLICIES: StatusTopic.USERS, Topic.CLIENT: StatusTopic.REACH}
 
 
 def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport) -> Iterator[Problem]:
-    """Yield the findings from the cluster's own evidence, except counts that the stored problems explain."""
+    """Yield the findings of this run's evidence, except differences in counts that the `stored` problems explain."""
     evidence = report.evidence
     partly_read = {
         problem.finding.name
@@ -63,8 +73,8 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
         if finding.hsms and present_ids.isdisjoint(finding.hsms):
             continue  # they were removed after the evidence was read
         if not _counts_are_explained(finding, report, stored):
-            yield _of_finding(finding)
-    yield from _of_equal_counts(facts, report)
+            yield _convert_finding(finding)
+    yield from _equal_count_findings(facts, report)
 
 
 def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
@@ -80,23 +90,26 @@ def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stor
         )
     if finding.cause == LASTING_GAP:
         gap = max(report.key_trend.lasting[hsm_id].size for hsm_id in finding.hsms)
-    return gap <= sum(_absent_keys(problem, finding) for problem in stored)
+    return gap <= sum(_count_explained_keys(problem, finding) for problem in stored)
 
 
-def _absent_keys(problem: Problem, gap: CoverageFinding) -> int:
-    """Count the keys of a gap that a stored problem explains. A key newer than a lasting gap is not its cause."""
-    key = problem.sync_finding
-    if key is None or problem.severity is StatusSeverity.UNKNOWN:
+def _count_explained_keys(problem: Problem, gap: CoverageFinding) -> int:
+    """Return how many keys of a difference in counts (`gap`) a stored problem explains.
+
+    A key that is newer than a lasting gap cannot be its cause.
+    """
+    key_finding = problem.sync_finding
+    if key_finding is None or problem.severity is StatusSeverity.UNKNOWN:
         return 0
-    if not (key.cause in _ABSENT or problem.cause is Cause.COPYING):
+    if not (key_finding.cause in _ABSENT_CAUSES or problem.cause is Cause.COPYING):
         return 0
-    if gap.cause == LASTING_GAP and gap.since and is_newer_than_gap(key.made_after, gap.since):
+    if gap.cause == LASTING_GAP and gap.since and is_newer_than_gap(key_finding.made_after, gap.since):
         return 0
-    return len(key.references) or 1
+    return len(key_finding.references) or 1
 
 
-def _of_finding(finding: CoverageFinding, at: datetime | None = None) -> Problem:
-    """Convert a finding of a sync check into a problem; `at` is when an earlier check saw it."""
+def _convert_finding(finding: CoverageFinding, seen_at: datetime | None = None) -> Problem:
+    """Convert a finding of a sync check to a problem; `seen_at` is when an earlier check saw it."""
     topic = _topic_of(finding)
     cause = _cause_of(finding)
     severity = StatusSeverity.of(finding.severity)
@@ -121,7 +134,7 @@ def _of_finding(finding: CoverageFinding, at: datetime | None = None) -> Problem
         hsms=finding.hsms,
         client=client,
         grade=finding.grade,
-        as_of=at,
+        as_of=seen_at,
         sync_finding=finding,
     )
 
@@ -149,28 +162,31 @@ def _cause_of(finding: CoverageFinding) -> Cause:
     return Cause.DIFFERS
 
 
-def _of_equal_counts(facts: Facts, report: CoverageReport) -> Iterator[Problem]:
-    """Report that the counts are equal, which supports only the grade inferred."""
+def _equal_count_findings(facts: Facts, report: CoverageReport) -> Iterator[Problem]:
+    """Yield OK findings for the counts that are equal on all HSMs.
+
+    Their grade is only "inferred", because equal counts do not prove equal keys.
+    """
     evidence = report.evidence
     if not evidence.active or evidence.failures:
         return
     keys = _common_count(facts, evidence, KEY_METRIC)
     if report.gap_limit:
-        yield from _of_changing_counts(report)
+        yield from _changing_count_findings(report)
     elif keys is not None and not report.key_trend.lasting:
-        yield _of_count(StatusTopic.KEYS, KEY_METRIC, keys, "token keys", evidence)
+        yield _count_finding(StatusTopic.KEYS, KEY_METRIC, keys, "token keys", evidence)
     free_users = _common_count(facts, evidence, USER_METRIC)
     if free_users is not None:
         users = limits(facts.cluster.hsm_type).users - free_users
-        yield _of_count(StatusTopic.USERS, USER_METRIC, users, "users", evidence)
+        yield _count_finding(StatusTopic.USERS, USER_METRIC, users, "users", evidence)
 
 
-def _of_changing_counts(report: CoverageReport) -> Iterator[Problem]:
-    """Report key counts that never agree exactly, and what they cannot show."""
+def _changing_count_findings(report: CoverageReport) -> Iterator[Problem]:
+    """Yield an OK finding for key counts that keep changing, with a note on what they cannot reveal."""
     if any(finding.name == KEY_METRIC for finding in report.findings):
         return
     keys = max(report.evidence.counts[KEY_METRIC].values())
-    problem = _of_count(StatusTopic.KEYS, KEY_METRIC, keys, "token keys", report.evidence)
+    problem = _count_finding(StatusTopic.KEYS, KEY_METRIC, keys, "token keys", report.evidence)
     yield replace(problem, says=f"about {problem.says}. {report.gap_limit.removesuffix('.')}")
 
 
@@ -187,7 +203,7 @@ def _common_count(facts: Facts, evidence: ClusterEvidence, metric: str) -> int |
     return None
 
 
-def _of_count(topic: StatusTopic, metric: str, count: int, noun: str, evidence: ClusterEvidence) -> Problem:
+def _count_finding(topic: StatusTopic, metric: str, count: int, noun: str, evidence: ClusterEvidence) -> Problem:
     return Problem(
         topic=topic,
         severity=StatusSeverity.OK,
@@ -199,69 +215,88 @@ def _of_count(topic: StatusTopic, metric: str, count: int, noun: str, evidence: 
     )
 
 
-def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]:
-    """Yield the last sync check with its age, and what checks have left open that is no problem of its own."""
-    last = facts.last_check
+def of_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[Problem]:
+    """Yield at most one finding about the sync checks themselves: the last one's result, or what they missed.
+
+    If a check could not see something, or stored only its verdict, and no other problem covers that, the worst such
+    result is shown instead of the last.
+
+    Args:
+        clients_with_problems: The clients that already have a problem, which explains a failure to connect through
+            them.
+    """
+    last_check = facts.last_check
     results = []
     for problem in filter(_is_about_check, facts.open_problems):
-        gap = from_details(problem.finding.details)
-        if gap and problem.standing is Standing.OLD and not (facts.clients and facts.cluster.hsms):
+        unseen = from_details(problem.finding.details)
+        if unseen and problem.standing is Standing.OLD and not (facts.clients and facts.cluster.hsms):
             continue  # the host or the HSMs that it could not read are gone
-        if gap and (facts.parking or facts.is_only_counted):
+        if unseen and (facts.parking or facts.is_only_counted):
             continue  # there is nothing to read
-        which = "last" if problem.found_in is last else "earlier"
+        which = "last" if problem.found_in is last_check else "earlier"
         result = replace(
-            _of_sentence(problem, facts), brief=problem.found_in.verdict, says=f"{which} {problem.finding.says}"
+            _convert_sentence(problem, facts), brief=problem.found_in.verdict, says=f"{which} {problem.finding.says}"
         )
-        if gap is None:
+        if unseen is None:
             results.append(result)
-        elif not _has_own_problem(gap, facts, troubled_clients):
-            says = f"{which} sync check: incomplete: {gap.sentence}"
-            result = replace(result, severity=StatusSeverity.UNKNOWN, cause=_cause_of(gap), brief="incomplete")
-            client = gap.name if result.cause is Cause.NOT_CONNECTED and gap.name in facts.clients else ""
+        elif not _has_own_problem(unseen, facts, clients_with_problems):
+            says = f"{which} sync check: incomplete: {unseen.sentence}"
+            result = replace(result, severity=StatusSeverity.UNKNOWN, cause=_cause_of(unseen), brief="incomplete")
+            client = unseen.name if result.cause is Cause.NOT_CONNECTED and unseen.name in facts.clients else ""
             results.append(replace(result, says=says, client=client))
-    if last:
+    if last_check:
         result = Problem(
-            topic=StatusTopic.KEYS, severity=StatusSeverity.OK, brief=last.verdict, says=last.says, as_of=last.at
+            topic=StatusTopic.KEYS,
+            severity=StatusSeverity.OK,
+            brief=last_check.verdict,
+            says=last_check.says,
+            as_of=last_check.at,
         )
-        if last.verdict in UNFINISHED_VERDICTS:
+        if last_check.verdict in UNFINISHED_VERDICTS:
             result = replace(
                 result, brief="checked", says="incomplete; what it found is listed for as long as it matters"
             )
-        elif not last.passed:
+        elif not last_check.passed:
             result = replace(result, brief="checked", says="failed; its problems stay listed until they are fixed")
         results.append(replace(result, says=f"last sync check: {result.says}"))
     if results:
         worst = min(results, key=lambda result: result.severity.rank)
         yield replace(
-            worst, about=LAST_CHECK, discriminator=None, measurement=Measurement(timestamp=last.at if last else None)
+            worst,
+            about=LAST_CHECK,
+            discriminator=None,
+            measurement=Measurement(timestamp=last_check.at if last_check else None),
         )
 
 
 def _is_about_check(problem: OpenProblem) -> bool:
-    """Return whether it is what a check could not see, or the verdict of a check that stored no evidence."""
+    """Return whether an open problem is something that a check could not see, or a verdict without evidence."""
     topic = problem.finding.subject.topic
     if topic is Topic.KEYS:
         return bool(problem.found_in.verdict) and problem.finding.key is None
     return topic in (Topic.CHECK, Topic.TOKENS)
 
 
-def _has_own_problem(gap: CoverageFinding, facts: Facts, troubled_clients: set[str]) -> bool:
+def _has_own_problem(unseen: CoverageFinding, facts: Facts, clients_with_problems: set[str]) -> bool:
     """Return whether what a check could not see is listed as a problem of its own now."""
-    if gap.kind is EvidenceKind.HSM:
-        return facts.is_unhealthy(gap.name)
-    if gap.kind is EvidenceKind.CONNECTION and gap.name in troubled_clients:
+    if unseen.kind is EvidenceKind.HSM:
+        return facts.is_unhealthy(unseen.name)
+    if unseen.kind is EvidenceKind.CONNECTION and unseen.name in clients_with_problems:
         return True
-    if follows_from_hosts(_of_finding(gap), facts, troubled_clients):
+    if follows_from_hosts(_convert_finding(unseen), facts, clients_with_problems):
         return True
     if not isinstance(facts.coverage, Ok):
         return False
-    return any(finding.identity == gap.identity for finding in facts.coverage.value.findings)
+    return any(finding.identity == unseen.identity for finding in facts.coverage.value.findings)
 
 
 def of_open_problems(facts: Facts) -> Iterator[Problem]:
-    """Yield the open problems of keys, users, policies and client set-ups; the halves of a key pair are one."""
-    listed: set[Hashable] = set()
+    """Yield the stored problems with keys, users, policies and client set-ups.
+
+    The two halves of a key pair are one problem. Keys for which no details were stored are summed up in one further
+    problem.
+    """
+    reported_identities: set[Hashable] = set()
     further_keys = []
     for problem in facts.open_problems:
         stored = problem.finding
@@ -275,27 +310,30 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
         if finding is None and stored.key:
             further_keys.append(problem)
         elif finding is None:
-            yield _of_sentence(problem, facts)
-        elif (finding.identity, finding.cause) not in listed:
-            listed.add((finding.identity, finding.cause))
+            yield _convert_sentence(problem, facts)
+        elif (finding.identity, finding.cause) not in reported_identities:
+            reported_identities.add((finding.identity, finding.cause))
             if finding.cause == COPYING:
-                yield from _of_earlier_copy(finding, facts, problem.found_in.at)
+                yield from _judge_earlier_copy(finding, facts, problem.found_in.at)
             else:
-                yield _of_finding(finding, problem.found_in.at)
+                yield _convert_finding(finding, problem.found_in.at)
     if differing := [problem for problem in further_keys if not problem.finding.is_new]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{counted(len(names), 'more problem')} with keys: {some(names)}"
-        yield replace(_of_sentence(differing[0], facts), says=says, discriminator=None)
+        yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None)
 
 
-def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> Iterator[Problem]:
-    """Report a key that an earlier check saw being copied. Once it is no longer new, its arrival is unknown."""
-    if isinstance(facts.coverage, Ok) and _are_equal_after(facts, facts.coverage.value, at):
+def _judge_earlier_copy(finding: CoverageFinding, facts: Facts, seen_at: datetime) -> Iterator[Problem]:
+    """Report a key that an earlier check saw while it was being copied to the other HSMs.
+
+    It is pending while it is new. After that its arrival is unknown, unless later counts agree.
+    """
+    if isinstance(facts.coverage, Ok) and _are_equal_after(facts, facts.coverage.value, seen_at):
         return
     if facts.parking:
         return  # no check can tell before it has HSMs again
-    problem = _of_finding(finding, at)
-    if facts.at - (finding.made_after or finding.since or at) < SETTLED:
+    problem = _convert_finding(finding, seen_at)
+    if facts.at - (finding.made_after or finding.since or seen_at) < SETTLED:
         yield problem
         return
     yield replace(
@@ -307,14 +345,14 @@ def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> It
     )
 
 
-def _are_equal_after(facts: Facts, report: CoverageReport, at: datetime) -> bool:
-    """Return whether counts from after this time agree, and would show a single key."""
-    is_later = all(counts.at and counts.at > at for counts in report.hsms)
+def _are_equal_after(facts: Facts, report: CoverageReport, seen_at: datetime) -> bool:
+    """Return whether the key counts are newer than `seen_at`, agree, and are steady enough to reveal one key."""
+    is_later = all(counts.at and counts.at > seen_at for counts in report.hsms)
     return is_later and report.smallest_gap == 1 and _common_count(facts, report.evidence, KEY_METRIC) is not None
 
 
-def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
-    """Return a problem of which only the sentence was stored."""
+def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
+    """Convert an open problem for which only a sentence, and no evidence, was stored."""
     cluster_id = facts.cluster.cluster_id
     stored = open_problem.finding
     seen_at = open_problem.found_in.at
