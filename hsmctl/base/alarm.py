@@ -1,4 +1,8 @@
-"""Interrupts the main thread at a time limit, wherever it waits."""
+"""Enforces a command's time limit by interrupting the main thread with SIGALRM, wherever it waits.
+
+`time_limit.py` says how much time is left, and most code stops by itself. The alarm ends calls that do not, such as one
+that is blocked in a library. It is paused while the operator answers a prompt.
+"""
 
 from __future__ import annotations
 
@@ -11,27 +15,28 @@ from contextlib import contextmanager
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.time_limit import current_limit, timed_out
 
-_AGAIN_SECONDS = 3.0
+_REPEAT_SECONDS = 3.0
 """If the work still runs so long after its time limit, for example to close a connection, it is interrupted again."""
-_AT_ONCE = 0.001
+_SHORTEST_DELAY = 0.001
+"""The delay in seconds of an alarm that is already due. A delay of 0 would turn the timer off."""
 
 
 class _TimeIsUp(KeyboardInterrupt):
-    """Takes the way of Ctrl-C: no library and no retry holds it up, and an operation can be resumed."""
+    """Raised when the time limit is reached.
+
+    It is a KeyboardInterrupt so that it is handled like Ctrl-C: no library or retry loop catches it, and an interrupted
+    operation can be resumed.
+    """
 
 
 def time_limit_error() -> Unreachable:
-    """The error of a command that reached its time limit."""
+    """Return the error for a command that has reached its time limit."""
     return timed_out("no response")
 
 
 @contextmanager
 def stopped_after(seconds: float) -> Iterator[None]:
-    """Stop everything that runs here after this time.
-
-    Raises:
-        Unreachable: the time is over.
-    """
+    """Interrupt the `with` block after `seconds`, and raise Unreachable in that case."""
     try:
         with alarm(seconds, _TimeIsUp):
             yield
@@ -40,30 +45,36 @@ def stopped_after(seconds: float) -> Iterator[None]:
 
 
 @contextmanager
-def alarm(seconds: float, error: Callable[[], BaseException], again: float = _AGAIN_SECONDS) -> Iterator[None]:
-    """Raise the error after this time, unless an outer alarm comes first. Does nothing outside the main thread."""
-    outer, began = signal.getitimer(signal.ITIMER_REAL)[0], time.monotonic()
-    if threading.current_thread() is not threading.main_thread() or 0 < outer <= seconds:
+def alarm(seconds: float, error: Callable[[], BaseException], again: float = _REPEAT_SECONDS) -> Iterator[None]:
+    """Raise `error()` inside the `with` block after `seconds`, unless an enclosing alarm is due first.
+
+    Does nothing outside the main thread, which alone receives signals.
+
+    Args:
+        again: The seconds after which the error is raised again, for as long as the block keeps running.
+    """
+    outer_left, began = signal.getitimer(signal.ITIMER_REAL)[0], time.monotonic()
+    if threading.current_thread() is not threading.main_thread() or 0 < outer_left <= seconds:
         yield
         return
 
     def ring(*_: object) -> None:
         raise error()
 
-    before = signal.signal(signal.SIGALRM, ring)
+    previous_handler = signal.signal(signal.SIGALRM, ring)
     try:
-        signal.setitimer(signal.ITIMER_REAL, max(_AT_ONCE, seconds), again)
+        signal.setitimer(signal.ITIMER_REAL, max(_SHORTEST_DELAY, seconds), again)
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
-        if outer:
-            signal.setitimer(signal.ITIMER_REAL, max(_AT_ONCE, began + outer - time.monotonic()), again)
+        signal.signal(signal.SIGALRM, previous_handler)
+        if outer_left:
+            signal.setitimer(signal.ITIMER_REAL, max(_SHORTEST_DELAY, began + outer_left - time.monotonic()), again)
 
 
 @contextmanager
 def alarm_paused() -> Iterator[None]:
-    """Time that is spent here, such as at a prompt, does not count towards the time limit."""
+    """Pause the alarm, so that the time in the `with` block, such as at a prompt, does not count."""
     limit = current_limit()
     began = limit.age()
     timer = None

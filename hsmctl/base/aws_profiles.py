@@ -1,4 +1,8 @@
-"""Finds the profiles in the two files of the AWS CLI, as strictly as AWS's SDK reads them."""
+"""Lists the AWS profiles in `~/.aws/config` and `~/.aws/credentials`, without loading botocore.
+
+The files are parsed as strictly as AWS's SDK parses them, so that a file which the SDK would refuse is reported with
+its cause. The set-up offers the profiles, and `config check` verifies that a context's profile exists.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,8 @@ from pathlib import Path
 from hsmctl.base.errors import UsageError
 from hsmctl.base.home_paths import at_home
 
-_PROMPTING = ("mfa_serial", "credential_process")
+_PROMPTING_KEYS = ("mfa_serial", "credential_process")
+"""The settings with which signing in to a profile may prompt on the terminal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,50 +34,54 @@ class AwsProfile:
 
 
 def aws_profiles(environ: Mapping[str, str]) -> set[str]:
-    """The names of the profiles.
+    """Return the names of all profiles, always including `default`.
 
-    Raises:
-        UsageError: AWS's tools cannot read one of the files.
+    Raises UsageError if AWS's tools cannot read one of the files.
     """
     return {"default", *_profiles(environ)}
 
 
 def described_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
-    """The profiles that the files name, in their order.
+    """Return a description of each profile, in the order of the files.
 
-    Raises:
-        UsageError: AWS's tools cannot read one of the files.
+    Raises UsageError if AWS's tools cannot read one of the files.
     """
-    found = _profiles(environ)
+    profiles = _profiles(environ)
     return tuple(
         AwsProfile(
             name=name,
             region=settings.get("region", ""),
             endpoint_url=settings.get("endpoint_url", ""),
             sign_in=_sign_in(settings),
-            prompts=any(key in each for key in _PROMPTING for each in _with_sources(name, found)),
+            prompts=any(
+                key in source_settings for key in _PROMPTING_KEYS for source_settings in _source_chain(name, profiles)
+            ),
         )
-        for name, settings in found.items()
+        for name, settings in profiles.items()
     )
 
 
 def _profiles(environ: Mapping[str, str]) -> dict[str, dict[str, str]]:
+    """Return the settings of both files by profile name. The credentials file overrides the other."""
     home = Path(environ.get("HOME") or Path.home())
     config = at_home(environ.get("AWS_CONFIG_FILE") or home / ".aws/config")
     credentials = at_home(environ.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials")
-    keys = _sections(credentials)
-    found = dict[str, dict[str, str]]()
-    for name, settings in (*((_profile(each), its) for each, its in _sections(config).items()), *keys.items()):
+    key_sections = _read_sections(credentials)
+    profiles = dict[str, dict[str, str]]()
+    for name, settings in (
+        *((_profile(section), values) for section, values in _read_sections(config).items()),
+        *key_sections.items(),
+    ):
         if name:
-            found.setdefault(name, {}).update(settings)
-    return found
+            profiles.setdefault(name, {}).update(settings)
+    return profiles
 
 
-def _with_sources(name: str, profiles: Mapping[str, Mapping[str, str]]) -> Iterator[Mapping[str, str]]:
-    """The settings of a profile, and of those from which it assumes its role."""
-    left = dict(profiles)
-    while name in left:
-        yield (settings := left.pop(name))
+def _source_chain(name: str, profiles: Mapping[str, Mapping[str, str]]) -> Iterator[Mapping[str, str]]:
+    """Yield the settings of a profile, then those of each profile in its `source_profile` chain."""
+    unvisited = dict(profiles)
+    while name in unvisited:
+        yield (settings := unvisited.pop(name))
         name = settings.get("source_profile", "")
 
 
@@ -89,7 +98,7 @@ def _sign_in(settings: Mapping[str, str]) -> str:
 
 
 def invalid_aws_file(path: str, error: object) -> UsageError:
-    """Why AWS's tools cannot read a file, from the error of the parser."""
+    """Return the error for a file that AWS's tools cannot read, given the parser's error."""
     why = re.sub(r"^While reading from .*\[line +(\d+)\]: ", r"line \1: ", str(error).partition("\n")[0])
     if isinstance(error, UnicodeDecodeError) or "ufeff" in ascii(str(error)):
         why = "AWS's tools cannot read it, because it has a byte-order mark or is not UTF-8"
@@ -97,7 +106,7 @@ def invalid_aws_file(path: str, error: object) -> UsageError:
     return UsageError(path, why[:1].lower() + why[1:].rstrip("."), "correct the file")
 
 
-def _sections(path: Path) -> dict[str, Mapping[str, str]]:
+def _read_sections(path: Path) -> dict[str, Mapping[str, str]]:
     parser = configparser.RawConfigParser()
     try:
         parser.read(path, encoding="utf-8")
@@ -109,7 +118,7 @@ def _sections(path: Path) -> dict[str, Mapping[str, str]]:
 
 
 def _profile(section: str) -> str:
-    """The profile that a section of the configuration file describes; in this file its name follows `profile`."""
+    """Return the NAME of a section `[profile NAME]` or `[default]`; empty for any other section."""
     if section == "default":
         return section
     try:

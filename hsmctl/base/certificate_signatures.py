@@ -1,4 +1,8 @@
-"""Who signed an X.509 certificate, and whether the signature is weak. The two questions are independent."""
+"""Checks who signed an X.509 certificate, and whether the signature uses a weak hash.
+
+The two questions are independent: a SHA-1 signature is verified like any other, and the caller decides whether to warn
+about it. `cryptography` is imported inside the functions because it loads slowly.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +25,10 @@ def is_authority(certificate: x509.Certificate) -> bool:
 
 
 def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """Return whether the certificate names this issuer and was signed with its key.
+    """Return whether the certificate names this issuer and was signed with the issuer's key.
 
-    The library's own test refuses what OpenSSL takes: SHA-1, and a name in another string type.
+    RSA and ECDSA signatures are verified here, because `verify_directly_issued_by` refuses two things that OpenSSL
+    accepts: SHA-1, and an issuer name that is encoded with another ASN.1 string type.
     """
     from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
     from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa

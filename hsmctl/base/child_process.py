@@ -1,4 +1,8 @@
-"""Runs a program of this machine with limits on its time and on its output."""
+"""Runs a local program with limits on its time and on the size of its output.
+
+It replaces `subprocess.run` for programs that the operator configures, such as a command that prints a password. Such a
+program may hang or print without end.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +23,10 @@ LARGEST_OUTPUT = 16 * MIB
 def run_limited(
     command: Sequence[str], seconds: float, stdin: bytes = b"", process_group: int | None = None
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run a program to its end; at a limit it is killed.
+    """Run a program to its end and return its output. The program is killed if it exceeds a limit.
 
-    Raises:
-        subprocess.TimeoutExpired: it did not end in time.
-        OSError: it cannot be started, or printed too much.
+    Raises subprocess.TimeoutExpired if it did not end within `seconds`, and OSError if it cannot be started or printed
+    more than `LARGEST_OUTPUT` bytes.
     """
     pipe = subprocess.PIPE
     deadline = time.monotonic() + seconds
@@ -42,20 +45,20 @@ def _exchange(child: subprocess.Popen[bytes], unsent: memoryview, deadline: floa
         for stream in filter(None, (child.stdin, *printed)):
             streams.register(stream, selectors.EVENT_READ if stream in printed else selectors.EVENT_WRITE, stream)
         while streams.get_map():
-            if (left := deadline - time.monotonic()) <= 0:
+            if (seconds_left := deadline - time.monotonic()) <= 0:
                 raise subprocess.TimeoutExpired(child.args, 0)
-            for ready, _ in streams.select(left):
+            for ready, _ in streams.select(seconds_left):
                 if ready.data in printed:
-                    more = _receive(ready.data, printed[ready.data])
+                    stays_open = _receive(ready.data, printed[ready.data])
                 else:
-                    more = bool(unsent := _send(ready.data, unsent))
-                if not more:
+                    stays_open = bool(unsent := _send(ready.data, unsent))
+                if not stays_open:
                     streams.unregister(ready.data).data.close()
     return list(map(bytes, printed.values()))
 
 
 def _receive(stream: IO[bytes], printed: bytearray) -> bool:
-    """Add what has arrived; False at the end."""
+    """Append the available output to `printed`. Return False if the stream has ended."""
     printed += (part := stream.read(65_536))
     if len(printed) > LARGEST_OUTPUT:
         raise OSError(errno.EFBIG, f"it printed more than {LARGEST_OUTPUT // MIB} MiB")
@@ -63,7 +66,10 @@ def _receive(stream: IO[bytes], printed: bytearray) -> bool:
 
 
 def _send(stream: IO[bytes], unsent: memoryview) -> memoryview:
-    """Write as much as never blocks, and return the rest; a program may end without reading its input."""
+    """Write as many bytes as cannot block, and return the rest.
+
+    A program may end without reading its input; the rest is then dropped.
+    """
     try:
         return unsent[os.write(stream.fileno(), unsent[: select.PIPE_BUF]) :]
     except BrokenPipeError:

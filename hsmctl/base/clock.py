@@ -1,4 +1,4 @@
-"""The clock, which tests replace."""
+"""The clock through which services read the time and sleep, so that tests can replace it."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ class SystemClock:
     """The machine's clock."""
 
     def now(self) -> datetime:
-        """The current time in UTC."""
+        """Return the current time in UTC."""
         return datetime.now(UTC)
 
     def monotonic(self) -> float:
-        """Seconds on a clock that never goes back."""
+        """Return the seconds on a clock that never goes back."""
         return time.monotonic()
 
     def sleep(self, seconds: float) -> None:
@@ -24,14 +24,14 @@ class SystemClock:
 
 
 class Clock(Protocol):
-    """Time, so that tests own it."""
+    """A source of time: `SystemClock`, or a replacement that controls how time passes."""
 
     def now(self) -> datetime:
-        """The time, aware, in UTC."""
+        """Return the current time, timezone-aware and in UTC."""
         ...
 
     def monotonic(self) -> float:
-        """Seconds that never go back."""
+        """Return the seconds on a clock that never goes back."""
         ...
 
     def sleep(self, seconds: float) -> None:

@@ -1,9 +1,12 @@
-"""Suggested commands, which stay data until they are written.
+"""Commands that hsmctl suggests in its messages. They stay structured data until they are printed.
 
-    "add an HSM first: " + Command("hsm add", cluster=cluster_id, options={"--zone": zone})
+A hint is written as `"add an HSM first: " + Command("hsm add", cluster=cluster_id)`. The result is a subclass of `str`,
+so it fits every hint, document and stored record, but it still knows which of its parts are commands. When it is
+printed, `in_context` adds the --context, --profile and --region of the current run, so that the command can be pasted
+into a shell. The terminal UI opens the command as a form instead.
 
-A command, and a sentence with commands in it, is also its own text, so it fits every hint, document and stored record.
-`+` and `joined` keep the commands of a text. An f-string keeps only the letters, which can get no context any more.
+Combine such texts only with `+` or `join_text`. An f-string makes a plain string, whose commands can no longer get
+those options. A *verb* is the name of a command, such as `hsm add`.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ OptionValue = str | bool | tuple[str, ...]
 """True for a flag, a tuple for a repeated option; an option whose value is False or empty is left out."""
 
 SAME_CLUSTER = ""
-"""For code that does not know its cluster: that of the row or plan that holds the command, else the typed one."""
+"""The `cluster` of a command whose author does not know the cluster. It is filled in later: with that of the row or
+plan that holds the command, or else with the one that the operator typed."""
 
 # fmt: off
 CLUSTER_AS_ARGUMENT = frozenset({
@@ -38,47 +42,50 @@ _CLUSTER_BY_NAME = frozenset({
     "status", "timeline", "user list", "quorum status", "mtls status", "posture check", "sync check", "sync evidence",
     "sync hold set", "net explain", "net probe", "net exposure", "cluster show", "hsm list", "hsm wait", "backup list",
 })
-"""These only read or protect. The others keep the id, because anyone who may tag a cluster can move its name."""
+"""The verbs in which a cluster's name may replace its id, because they only read or protect. The others keep the id,
+because anyone who may tag a cluster can move its name to another."""
 # fmt: on
 _CONTEXT_OPTIONS = ("--context", "--region")
-"""A command's own values for these count before those of the run."""
+"""The options for which a suggested command's own value overrides that of the current run."""
 _TOKEN_OPTIONS = ("--on", "--crypto-user")
 _CONFIRM = "--confirm"
 _NEXT_CLAUSE = re.compile(r"[,;] (?=(?:or|if|then|else)\b)")
+"""Matches the start of a clause after a command, such as `, then` or `; or`."""
 _REMARK = re.compile(r", (?=\w)")
+"""Matches the comma that begins a remark directly after a command."""
 
 
 class Blank(str):
-    """A word that the operator is to replace, such as FILE; a form asks for it."""
+    """A placeholder that the operator must replace, such as FILE. A form asks for its value."""
 
     __slots__ = ()
 
 
 PROGRAM_FOLLOWS = Blank("--")
-"""Among the arguments of a command, this stands before another program's words."""
+"""The `--` among a command's arguments, after which another program's command line follows."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShellContext:
-    """What a command needs in a shell to reach the same context, account and region as the run that suggests it."""
+    """The options with which a suggested command reaches the context, account and region of this run."""
 
     options: Mapping[str, OptionValue] = field(default_factory=dict)
-    """For hsmctl."""
+    """The options to add to commands of hsmctl."""
     aws_options: Mapping[str, OptionValue] = field(default_factory=dict)
-    """For the AWS CLI, which does not know contexts."""
+    """The options to add to commands of the AWS CLI, which does not know hsmctl's contexts."""
     profiles_by_account: Mapping[str, str] = field(default_factory=dict)
     """The AWS profiles of other accounts."""
     typed: Command | None = None
-    """The running command."""
+    """The running command, as the operator typed it."""
     cluster_names: ClusterNames = field(default_factory=ClusterNames)
-    """The names that may stand for ids."""
+    """The cluster names that may replace ids in suggested commands."""
 
 
 class Advice(str):
-    """A text that knows the commands in it."""
+    """A string that remembers which of its parts are commands."""
 
     parts: tuple[str, ...] = ()
-    """Its pieces of plain text and its commands; empty if it is one such piece."""
+    """The plain strings and commands that make up the text; empty if it is a single piece."""
 
     def __add__(self, other: str) -> str:
         return joined("", (self, other))
@@ -94,9 +101,10 @@ class Advice(str):
 
 
 class Command(Advice):
-    """A command of hsmctl. `cluster` has no default, so that it cannot be forgotten; None if the verb takes none.
+    """A suggested command of hsmctl. As a string, it is the quoted command line.
 
-    A command that `repeats` keeps what was typed, if the running command has the same verb.
+    `cluster` has no default, so that it cannot be forgotten; it is None if the verb takes no cluster. With `repeats`,
+    the command keeps the arguments and options that the operator typed, if the running command has the same verb.
     """
 
     verb: str
@@ -137,7 +145,7 @@ class Command(Advice):
         options: Mapping[str, OptionValue] | None = None,
         context: ShellContext | None = None,
     ) -> Command:
-        """Return the command with these options added, and with other arguments, cluster or context if given."""
+        """Return a copy with these options added, and with other arguments, cluster or context if given."""
         return Command(
             self.verb,
             *(arguments or self.arguments),
@@ -148,7 +156,10 @@ class Command(Advice):
         )
 
     def in_context(self, context: ShellContext) -> Command:
-        """Return the command for this context, unless it has one. A command about keys stays on the typed token."""
+        """Return the command with the options of this context, unless it already has a context.
+
+        A `key` or `token` command also inherits the --on and --crypto-user that the operator typed.
+        """
         if self.context is not None and self.context.options == context.options:
             return self.changed(context=context)  # which may know the cluster's name by now
         if self.context is not None:
@@ -162,10 +173,10 @@ class Command(Advice):
         return self.changed(context=context)
 
     def _repeat(self, typed: Command, context: ShellContext) -> Command:
-        """Return the typed command with these changes.
+        """Return the command that the operator typed, with this command's arguments and options applied.
 
-        A typed confirmation keeps the arguments that it fits. A command about something else brings its own, which
-        only ever replaces a typed one.
+        If the operator typed --confirm, the typed arguments stay, because the confirmation is for them. A suggestion
+        about another object brings its own --confirm, which is kept only if one was typed.
         """
         arguments = self.arguments
         options = dict(self.options)
@@ -177,12 +188,12 @@ class Command(Advice):
 
     @property
     def takes_token(self) -> bool:
-        """Return whether it works on one token, which --on chooses."""
+        """Whether the command works on one token, which --on chooses."""
         return self.verb.startswith(("key ", "token ")) and self.verb not in ("key copy", "token list")
 
     @property
     def known_words(self) -> list[str]:
-        """Return the words after the verb for a form, without the context and the blanks that it asks for."""
+        """The words after the verb that prefill a form: without context options and placeholders."""
         arguments = tuple(takewhile(_is_known, self.arguments))
         options = {option: value for option, value in self.options.items() if all(map(_is_known, option_values(value)))}
         cluster = self.cluster if _is_known(self.cluster) else None
@@ -190,9 +201,10 @@ class Command(Advice):
 
 
 class AwsCommand(Advice):
-    """A command of the AWS CLI. `call` is what follows `aws`, quoted for a shell.
+    """A suggested command of the AWS CLI. `call` is what follows `aws`, quoted for a shell.
 
-    Without a `region` it runs in that of the context. One for an `other_account` never gets the context's profile.
+    Without a `region`, it runs in the context's region. With `other_account`, it gets the profile that is configured
+    for that account, never the context's own profile.
     """
 
     call: str
@@ -217,14 +229,17 @@ class AwsCommand(Advice):
         return command
 
     def in_context(self, context: ShellContext) -> AwsCommand:
-        """Return the command for this context, unless it has one."""
+        """Return the command with the options of this context, unless it already has a context."""
         if self.context is not None:
             return self
         return AwsCommand(self.call, region=self.region, other_account=self.other_account, context=context)
 
 
 class OptionAdvice(Advice):
-    """Advice to add or change an option, and the same for a window, which has fields."""
+    """Advice to add or change a command-line option.
+
+    `in_window` is the same advice for the terminal UI, whose forms have fields instead of options.
+    """
 
     in_window: str
 
@@ -236,7 +251,11 @@ class OptionAdvice(Advice):
 
 
 def waive(option: str, lead: str = "") -> OptionAdvice:
-    """Return the advice to waive a check with this option, which may follow `add` or `with`."""
+    """Return the advice to waive a check with this option.
+
+    Args:
+        lead: The word before the option: `add`, `with`, or empty.
+    """
     in_window = "with a waiver" if lead == "with" else "waive it with a reason"
     return OptionAdvice(f"{lead} {option} REASON".lstrip(), in_window=in_window)
 
@@ -259,7 +278,7 @@ def begins_with_aws(text: str) -> bool:
 
 
 def joined(separator: str, texts: Iterable[str]) -> str:
-    """Return the texts that are not empty as one text, which keeps their commands."""
+    """Join the non-empty texts like `str.join`, but keep track of the commands in them."""
     parts: list[str] = []
     for text in filter(None, texts):
         if parts and separator:
@@ -291,7 +310,7 @@ def advice_lines(label: str, text: str) -> list[str]:
 
 
 def advice_in_one_line(text: str) -> str:
-    """Return advice for a format without lines: a clause that follows a command becomes a shell's comment."""
+    """Return advice as one line that can be pasted: a clause after a command becomes a shell comment."""
     parts: list[str] = []
     for part in parts_of(text):
         if parts and isinstance(parts[-1], Command | AwsCommand) and (clause := _NEXT_CLAUSE.match(part)):
@@ -307,7 +326,7 @@ def change_commands(text: str, change: Callable[[Command], str]) -> str:
 
 
 def for_cluster(text: str, cluster: str | None) -> str:
-    """Return the text with this cluster in the commands that have `SAME_CLUSTER`."""
+    """Return the text with this cluster filled into the commands that have `SAME_CLUSTER`."""
 
     def name_cluster(command: Command) -> Command:
         if command.cluster == SAME_CLUSTER:
@@ -318,7 +337,7 @@ def for_cluster(text: str, cluster: str | None) -> str:
 
 
 def fill_blank(text: str, blank: str, value: str) -> str:
-    """Return the text with a value for the arguments of its commands that are this blank."""
+    """Return the text with `value` in place of the placeholder `blank` in its commands' arguments."""
 
     def fill(command: Command) -> Command:
         return command.changed(
@@ -387,6 +406,7 @@ def _looks_like_option(word: str) -> bool:
 
 
 def _is_known(word: str | None) -> bool:
+    """Return whether a word is a real value and not a placeholder."""
     return not isinstance(word, Blank)
 
 

@@ -1,4 +1,9 @@
-"""What `--lab` does for its user that an ordinary context does not, even one with `emulator = true`."""
+"""The values in which the lab's own context (`--lab`) differs from a context on AWS.
+
+The lab is hsmctl's local emulation of AWS and HSMs. It answers at once and holds only sample keys, so it can poll
+faster and ask for less. Code reads these values from `Context.conveniences` instead of asking whether it runs in the
+lab. An ordinary context gets `ORDINARY`, even if it has `emulator = true`.
+"""
 
 from __future__ import annotations
 
@@ -13,18 +18,16 @@ class Conveniences:
     """Values of a context that no setting changes. The defaults are those for AWS."""
 
     poll_seconds: float = 15.0
-    """The longest pause between two looks at a change that takes its time."""
+    """The longest pause between two polls while waiting for a slow change."""
     request_grace_seconds: float = 360.0
-    """How long after a request without an answer its effect can still appear in AWS's listing.
-
-    AWS accepts a request until five minutes after it was signed; one more minute is for its listing.
-    """
+    """How long after an unanswered request its effect can still appear in AWS's listing. AWS accepts a request until
+    five minutes after it was signed, and the listing may lag one more minute."""
     first_answer_seconds: float = SILENCE_SECONDS
     """How long the first answer of the AWS endpoint may take without --timeout."""
     counts_span: timedelta = timedelta(hours=1)
-    """The period whose counts of keys are compared before an HSM is deleted."""
+    """The period over which the HSMs' key counts in CloudWatch are compared before an HSM is deleted."""
     late_counts: bool = True
-    """Whether counts arrive minutes late. An idle lab measures when it is asked."""
+    """Whether key counts reach CloudWatch minutes late. An idle lab measures them on request."""
     replication_grace: timedelta = timedelta(minutes=15)
     """How long a new key may take to reach every HSM."""
     free_reads: bool = False
@@ -32,7 +35,7 @@ class Conveniences:
     hsms_are_tokens: bool = False
     """Whether each HSM can be opened as a token of its own. Client SDK 5 shows a whole cluster as one token."""
     sample_keys: bool = False
-    """Whether all keys are samples, so that proofs, canaries and benchmarks need no permission."""
+    """Whether all keys are samples, so that test operations, canary keys and benchmarks need no permission."""
     own_secrets: bool = False
     """Whether the context has a CA of its own, and a place for the first admin's password."""
     one_machine: bool = False

@@ -1,4 +1,8 @@
-"""Parses TOML and JSON documents that come from files; whatever is wrong with a document is one kind of error."""
+"""Parses TOML and JSON from files that may be damaged or hostile.
+
+Documents that would exhaust time, memory or the stack are refused. Every fault becomes one kind of error with a
+readable reason: UsageError for TOML, and ValueError for JSON.
+"""
 
 from __future__ import annotations
 
@@ -18,36 +22,40 @@ _FAULTS = {
     r"not iterable": "expected a list",
     r"fromisoformat": "a timestamp is not a string",
 }
-"""What Python says about values of the wrong type, in the words of JSON."""
+"""Patterns of Python's messages about values of the wrong type, each with a replacement in JSON's terms."""
 MOST_OBJECTS = 1_000_000
-"""The objects and lists of a JSON document. Each needs up to 60 times its bytes in memory, so its size is no limit."""
+"""The limit on objects and lists in a JSON document. Each needs up to 60 times its bytes in memory, so a limit on the
+file's size is not enough."""
 MOST_VALUES = 4_000_000
 
 
 class TooManyValues(ValueError):
-    """A JSON document is past `MOST_OBJECTS` or `MOST_VALUES`."""
+    """A JSON document exceeds `MOST_OBJECTS` or `MOST_VALUES`."""
 
 
 def toml_document(text: str, name: str, number: Callable[[str], object] = float) -> dict[str, Any]:
-    """Parse TOML; `name` is the file in the error, and `number` converts numbers with a fraction.
+    """Parse TOML text.
 
-    Raises:
-        UsageError: the text is not TOML; says why, and names a character that only looks right.
+    Raises UsageError if it is invalid. The hint names any lookalike character, such as a typographic quote.
+
+    Args:
+        name: The file's name, for the error.
+        number: Converts numbers that have a fraction.
     """
     import tomllib
 
     try:
-        found = None if _LONG_KEY.search(text) else tomllib.loads(text, parse_float=number)
+        document = None if _LONG_KEY.search(text) else tomllib.loads(text, parse_float=number)
     except RecursionError:
-        found = None
+        document = None
     except ValueError as error:
         line = re.search(r"at line (\d+)", str(error))
-        odd = lookalike(text.split("\n")[int(line[1]) - 1] if line else text)
-        hint = f"replace {odd}, with the plain ASCII character" if odd else "correct the file"
+        odd_character = lookalike(text.split("\n")[int(line[1]) - 1] if line else text)
+        hint = f"replace {odd_character}, with the plain ASCII character" if odd_character else "correct the file"
         raise UsageError(name, f"not TOML: {str(error).partition(';')[0]}", hint) from error
-    if found is None:
+    if document is None:
         raise UsageError(name, "not TOML: nested too deeply", "correct the file")
-    return found
+    return document
 
 
 def json_document(text: str | bytes) -> Any:  # noqa: ANN401 - anything JSON may hold
@@ -73,20 +81,20 @@ def json_document(text: str | bytes) -> Any:  # noqa: ANN401 - anything JSON may
         raise ValueError(f"line {line} is not UTF-8: byte 0x{error.object[error.start]:02x}") from None
 
 
-def _count(text: str | bytes, sign: str) -> int:
-    """Count a sign without parsing, so also within strings."""
+def _count(text: str | bytes, character: str) -> int:
+    """Count a character in the unparsed text, including its occurrences within strings."""
     if isinstance(text, bytes):
-        return text.count(sign.encode())
-    return text.count(sign)
+        return text.count(character.encode())
+    return text.count(character)
 
 
 def reading_fault(error: Exception) -> str:
-    """Why a JSON document could not be read as the expected values."""
+    """Return a readable reason for an error that arose while converting JSON to the expected values."""
     if isinstance(error, KeyError):
         return f"the field {error} is missing"
     if isinstance(error, ValueError):
         return str(error)
     for pattern, fault in _FAULTS.items():
-        if found := re.search(pattern, str(error)):
-            return found.expand(fault)
+        if match := re.search(pattern, str(error)):
+            return match.expand(fault)
     return "a field has an invalid value"

@@ -44,7 +44,10 @@ class ExitCode(IntEnum):
 
 
 class HsmctlError(Exception):
-    """The base class of all errors that hsmctl raises on purpose."""
+    """The base class of all errors that hsmctl raises on purpose.
+
+    `what` names the thing that failed, `why` is the cause, and `hint` is the operator's next step.
+    """
 
     exit_code = ExitCode.UNKNOWN
 
@@ -55,7 +58,7 @@ class HsmctlError(Exception):
         self.hint = hint
 
     def describe(self) -> dict[str, str | int]:
-        """Return the error as a document for another process, which restores it with `described`."""
+        """Return the error as JSON values for another process, which calls `restore_error`."""
         return {"what": self.what, "why": self.why, "hint": self.hint, "exit_code": int(self.exit_code)}
 
 
@@ -78,7 +81,10 @@ class Unreachable(HsmctlError):
 
 
 class TimedOut(Unreachable):
-    """hsmctl's own time limit ended the wait for an answer; `fix` is the part of the hint that needs no --timeout."""
+    """hsmctl's own time limit ended the wait for an answer.
+
+    `fix` is the hint without its advice to raise --timeout.
+    """
 
     def __init__(self, what: str, why: str = "", hint: str = "", *, fix: str = "") -> None:
         super().__init__(what, why, hint)
@@ -104,7 +110,7 @@ class LoginBlocked(Denied):
 
 
 class SourceBlocked(LoginBlocked):
-    """The shared state says that a password from the same source was refused."""
+    """The team's shared state records that a password from the same source was refused."""
 
 
 class Conflict(HsmctlError):
@@ -138,19 +144,19 @@ class DeviceError(HsmctlError):
 
     @property
     def is_cut_off(self) -> bool:
-        """Return whether a library may return this after the HSM has made the change."""
+        """Whether the connection to the HSM broke, so that the change may have been made despite the error."""
         return self.ckr in ("CKR_DEVICE_ERROR", "CKR_DEVICE_REMOVED", "CKR_SESSION_CLOSED")
 
 
 def described(description: Mapping[str, Any]) -> HsmctlError:
-    """Restore an error from the document of another process."""
+    """Rebuild an error from the result of `HsmctlError.describe`. The exit code selects its class."""
     kinds: tuple[type[HsmctlError], ...] = (UsageError, Unreachable, Denied, Conflict, Partial, DeviceError)
     kind = next((kind for kind in kinds if kind.exit_code == description.get("exit_code")), HsmctlError)
     return kind(description["what"], description.get("why", ""), description.get("hint", ""))
 
 
 def reason(error: Exception) -> str:
-    """Say why something failed; for a system error without its number and the file name, which the caller has."""
+    """Return an error's message. For an OSError, omit the number and the file name, which the caller has."""
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
     return str(error)
@@ -158,11 +164,12 @@ def reason(error: Exception) -> str:
 
 @contextmanager
 def explained(path: Path, cannot: str) -> Iterator[None]:
-    """Translate the errors of reading or writing a file; `cannot` is "read" or "written".
+    """Convert an OSError from reading or writing a file into an error of hsmctl.
 
-    Raises:
-        Denied: the user may not do that.
-        Unreachable: it failed for another reason, such as a full disk.
+    Raises Denied if permission is missing, and Unreachable for any other cause, such as a full disk.
+
+    Args:
+        cannot: The word that completes "cannot be": "read" or "written".
     """
     try:
         yield
@@ -174,10 +181,12 @@ def explained(path: Path, cannot: str) -> Iterator[None]:
 
 @contextmanager
 def after_change(done: str) -> Iterator[None]:
-    """Turn a refusal after a step's change into a partial result, or it would be recorded as no change.
+    """Raise Partial in place of a Denied or DeviceError, for code that runs after a step's change.
 
-    Raises:
-        Partial: it was refused; the error begins with `done`, which says what has changed.
+    A plain refusal would be recorded in the journal as if the step had changed nothing.
+
+    Args:
+        done: Says what has already changed. The error's message begins with it.
     """
     try:
         yield

@@ -1,4 +1,8 @@
-"""Grades of evidence, and the outcome of one target of a fan-out."""
+"""Two small types for results that are collected from many places.
+
+A `Grade` says how a statement about keys is known. An `Outcome` is the answer or the error of one target, such as a
+cluster or a host, when `fanout.py` runs the same work on many targets.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ class Grade(Scale):
     """How reliable a statement is, best first."""
 
     PROVED = "proved", Mark.PROVED
-    """The replica proved it: it answered a challenge, or returned the public key itself."""
+    """The HSM or token proved it: it answered a cryptographic challenge, or returned the public key itself."""
     REPORTED = "reported", Mark.REPORTED
     """AWS or the HSM reports it, for example as key coverage or as attributes."""
     INFERRED = "inferred", Mark.INFERRED
@@ -33,7 +37,7 @@ class Ok(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """A target without an answer, and the error."""
+    """The error of a target that gave no answer."""
 
     error: HsmctlError
 
@@ -43,7 +47,7 @@ Outcome = Ok[T] | Failed
 
 
 def value_or(outcome: Outcome[T] | None, default: Default) -> T | Default:
-    """The answer, or the default if the target failed or was not asked."""
+    """Return the target's answer, or the default if it failed or was not asked."""
     if isinstance(outcome, Ok):
         return outcome.value
     return default

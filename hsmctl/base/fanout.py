@@ -1,4 +1,8 @@
-"""Runs the same work on many targets at once; a slow or failed target neither hides nor delays the others."""
+"""Runs the same work on many targets in parallel, such as on every cluster, host or token.
+
+Each target gets an `Outcome`: `Ok` with its result, or `Failed` with its error. A slow or failed target neither hides
+nor delays the others. Most callers use `fan_out`; `run_within` puts a deadline on a single call.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +19,16 @@ from hsmctl.base.progress import PROGRESS, Activity, current_activity, followed
 from hsmctl.base.time_limit import end_of_limit, timed_out
 
 WORKERS = 32
-"""Threads of one fan-out: enough for every HSM of the largest cluster."""
+"""The most threads of one fan-out, which is enough for every HSM of the largest cluster."""
 
 Target = TypeVar("Target")
 Value = TypeVar("Value")
 
 
 class FanOut(Generic[Target, Value]):
-    """Work that runs on every target; the outcomes are fetched as they arrive.
+    """Starts the work on every target at once, and hands out the outcomes as they arrive.
 
-    The work has the time limit of its caller. Worker threads are daemons: the program does not wait for one that hangs
+    The work inherits its caller's time limit. The worker threads are daemons, so the program can exit while one hangs
     in a call.
     """
 
@@ -32,69 +36,73 @@ class FanOut(Generic[Target, Value]):
         self._targets = targets
         self._work = work
         self._clock = clock
-        self._open: queue.SimpleQueue[int] = queue.SimpleQueue()
+        self._unstarted: queue.SimpleQueue[int] = queue.SimpleQueue()
         self._answers: queue.SimpleQueue[tuple[int, Outcome[Value] | BaseException]] = queue.SimpleQueue()
         self.waiting = dict(enumerate(targets))
         """The targets whose outcome has not been fetched, by position."""
         self._activities = [Activity(current_activity()) for _ in targets]
-        for place in self.waiting:
-            self._open.put(place)
+        for index in self.waiting:
+            self._unstarted.put(index)
         for _ in range(min(WORKERS, len(targets))):
             threading.Thread(target=copy_context().run, args=(self._run,), daemon=True).start()
 
     def outcomes(self, until: float) -> Iterator[tuple[int, Outcome[Value]]]:
-        """Outcomes by the position of the target, until all are there or the monotonic time `until` is reached.
+        """Yield each target's index and outcome, until all have arrived or the monotonic time `until`.
 
-        An error that is not an HsmctlError is a bug and is raised here.
+        An exception of the work that is not an HsmctlError is a bug, and is raised here.
         """
         while self.waiting:
             try:
-                place, outcome = self._answers.get(timeout=max(0.0, until - self._clock.monotonic()))
+                index, outcome = self._answers.get(timeout=max(0.0, until - self._clock.monotonic()))
             except queue.Empty:
                 return
             if isinstance(outcome, BaseException):
                 raise outcome
-            del self.waiting[place]
-            yield place, outcome
+            del self.waiting[index]
+            yield index, outcome
 
-    def late(self, place: int) -> Failed:
-        """The outcome of the target at this position if it did not answer in time, with how far it got."""
-        return Failed(timed_out(str(self._targets[place]), activity=self._activities[place]))
+    def late(self, index: int) -> Failed:
+        """Return the timeout outcome for the target at this index. Its error says how far the work got."""
+        return Failed(timed_out(str(self._targets[index]), activity=self._activities[index]))
 
     def _run(self) -> None:
-        """Take one target after the other until none is left."""
+        """Work on one unstarted target after another, until none is left. Each worker thread runs this."""
         while True:
             try:
-                place = self._open.get_nowait()
+                index = self._unstarted.get_nowait()
             except queue.Empty:
                 return
-            with followed(self._activities[place]):
-                self._answers.put((place, _outcome(self._work, self._targets[place])))
+            with followed(self._activities[index]):
+                self._answers.put((index, _outcome(self._work, self._targets[index])))
 
 
 def each(
     targets: Sequence[Target], work: Callable[[Target], Value], *, clock: Clock, deadline: float | None = None
 ) -> Iterator[tuple[Target, Outcome[Value]]]:
-    """Each target once with its outcome, as they arrive; a target without an answer by `deadline` has failed.
+    """Run `work` on all targets in parallel, and yield each target with its outcome as it arrives.
 
-    `deadline` is a monotonic time of the clock, by default the end of the time limit.
+    Args:
+        deadline: The monotonic time after which a target without an answer counts as failed. By default it is the end
+            of the command's time limit.
     """
     if deadline is None:
         deadline = end_of_limit(clock)
-    fan = FanOut(targets, work, clock)
-    for place, outcome in fan.outcomes(deadline):
+    running = FanOut(targets, work, clock)
+    for index, outcome in running.outcomes(deadline):
         if len(targets) > 1:
-            PROGRESS.debug("%d of %d answered", len(targets) - len(fan.waiting), len(targets))
-        yield targets[place], outcome
-    for place, target in fan.waiting.items():
-        yield target, fan.late(place)
+            PROGRESS.debug("%d of %d answered", len(targets) - len(running.waiting), len(targets))
+        yield targets[index], outcome
+    for index, target in running.waiting.items():
+        yield target, running.late(index)
 
 
 def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: float | None = None) -> Value:
-    """The result of the work, if it is there by `deadline`, as in `each`.
+    """Run `work` on another thread, and return its result if it arrives by `deadline` (see `fan_out`).
 
-    Raises:
-        Unreachable: it is not; the thread of the work is abandoned.
+    Otherwise raises Unreachable, and abandons the thread.
+
+    Args:
+        what: Names the work in the timeout error.
     """
     ((_, outcome),) = each([what], lambda _: work(), clock=clock, deadline=deadline)
     if isinstance(outcome, Failed):
@@ -103,12 +111,12 @@ def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: floa
 
 
 def late(target: object) -> Failed:
-    """The outcome of a target that did not answer in time."""
+    """Return the outcome of a target that did not answer in time."""
     return Failed(timed_out(str(target), activity=Activity()))
 
 
 def _outcome(work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:
-    """The outcome of the work; a bug is returned too, because an exception would be lost in the thread."""
+    """Run the work and return its outcome. An unexpected exception is returned, or the thread would lose it."""
     try:
         return Ok(work(target))
     except HsmctlError as error:

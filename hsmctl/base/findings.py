@@ -1,4 +1,8 @@
-"""What checks find, and the scales whose words scripts read."""
+"""The simplest result of a check, and two scales for rating results.
+
+A finding is the result for one checked item, whether good or bad. Each member of a `Scale` is declared as the word that
+scripts read, the mark shown in tables, the Nagios state and the exit code.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ class FindingLevel(Scale):
 
     @classmethod
     def worst(cls, levels: Iterable[FindingLevel], default: FindingLevel) -> FindingLevel:
-        """The worst of these levels, or the default if there is none."""
+        """Return the worst of these levels, or the default if there is none."""
         return min(levels, key=lambda level: level.rank, default=default)
 
 
@@ -47,6 +51,8 @@ class Finding:
     """
 
     what: str
+    """The item that was checked."""
     level: FindingLevel
     says: str
+    """The result, as a sentence for people."""
     fix: str = ""

@@ -1,4 +1,7 @@
-"""What to do about a problem: a command, a sentence, or both."""
+"""The operator's next step for a problem that a check has found: a command, a sentence, or both.
+
+The command is kept apart from the sentence, so that JSON can list it and the terminal UI can offer to run it.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +12,18 @@ from hsmctl.base.command import Command, joined
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fix:
-    """The next step."""
+    """What the operator should do about a problem. It is false if it has neither a command nor a sentence."""
 
     command: str = ""
     """A `Command`; empty if there is none."""
     says: str = ""
+    """The advice as a sentence; empty if the command is enough."""
     title: str = ""
     """What the command does, in a few words, if its name does not say so."""
 
     @classmethod
     def of_hint(cls, hint: str) -> Fix:
-        """The fix for the hint of an error, which is either one command or a sentence."""
+        """Convert an error's hint, which is either one command or a sentence."""
         if isinstance(hint, Command):
             return cls(command=hint)
         return cls(says=hint)
@@ -28,7 +32,7 @@ class Fix:
         return bool(self.command or self.says)
 
     def __str__(self) -> str:
-        """The sentence and the command, as a text that keeps its commands."""
+        """Return the sentence and the command as one text, in which the command is still a `Command`."""
         return joined(": ", (self.says, self.command))
 
 

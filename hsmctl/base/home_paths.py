@@ -1,4 +1,4 @@
-"""Paths that begin with `~`."""
+"""Expands `~` in paths from the configuration file and the environment, where no shell has done so."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def at_home(text: str | Path) -> Path:
-    """The path with `~` or `~user` replaced by the home folder; as in a shell, `~name` stays if no such user exists."""
+    """Replace a leading `~` or `~user` with the home folder. As in a shell, an unknown `~user` stays."""
     try:
         return Path(os.path.expanduser(text))  # noqa: PTH111 - Path.expanduser fails for an unknown user
     except ValueError:  # no user name has a null character

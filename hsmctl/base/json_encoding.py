@@ -1,4 +1,4 @@
-"""Converts documents to JSON values and writes indented JSON."""
+"""Converts dataclasses and other results to JSON, in the same way for `-o json` and for stored files."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from enum import Enum, IntEnum
 
 
 def encoded(value: object) -> object:
-    """The value as JSON types: bytes in hex, times in RFC 3339 UTC, enumerations in lower case, keys in order.
+    """Convert a value recursively to the types that `json.dumps` accepts.
 
-    Raises:
-        TypeError: the type cannot be converted.
+    Bytes become hex, times RFC 3339 in UTC, and enumerations their value in lower case. Fields and keys keep their
+    order. Raises TypeError for a type that cannot be converted.
     """
     match value:
         case IntEnum():
@@ -23,18 +23,18 @@ def encoded(value: object) -> object:
         case None | str() | int() | float():
             return value
         case tuple() | list():
-            return [encoded(each) for each in value]
+            return [encoded(element) for element in value]
         case _ if is_dataclass(value) and not isinstance(value, type):
-            return {each.name: encoded(getattr(value, each.name)) for each in fields(value)}
+            return {field.name: encoded(getattr(value, field.name)) for field in fields(value)}
         case bytes():
             return value.hex()
         case datetime():
             return value.astimezone(UTC).isoformat().replace("+00:00", "Z")
         case Mapping():
-            return {str(name): encoded(each) for name, each in value.items()}
+            return {str(name): encoded(element) for name, element in value.items()}
     raise TypeError(f"no JSON for {type(value).__name__}")
 
 
 def indented(value: object) -> str:
-    """The JSON text of what `encoded` makes of the value, indented by two spaces."""
+    """Return the value as JSON text that is indented by two spaces."""
     return json.dumps(encoded(value), indent=2)

@@ -1,4 +1,8 @@
-"""Recognizes URLs that point to this machine, in every notation; only a lab may have one."""
+"""Keeps the lab and real AWS apart by checking whether an endpoint URL points to this machine.
+
+The lab, hsmctl's emulation of AWS, always listens on localhost. A context for the lab must not reach another machine,
+and a context for AWS must not take the lab's answers for real ones.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +17,9 @@ NAME_EMULATOR = "set endpoint_url as hsmctl lab context prints it, or remove emu
 
 
 def is_loopback(url: str) -> bool:
-    """Whether the host of the URL is this machine: localhost, a loopback address in any notation, or 0.0.0.0.
+    """Return whether the URL's host is localhost, a loopback address in any notation, or 0.0.0.0.
 
-    Raises:
-        UsageError: it is not an http or https URL.
+    Raises UsageError if it is not an http or https URL.
     """
     try:
         parts = urlsplit(url)
@@ -31,22 +34,19 @@ def is_loopback(url: str) -> bool:
 
 
 def check_endpoint(context: Context) -> None:
-    """Let a context of a lab reach only this machine, and no other context reach this machine as if it were AWS.
+    """Raise UsageError if a lab's context names another machine, or an AWS context names this one.
 
-    An endpoint that only an AWS profile names is checked when the profile is read.
-
-    Raises:
-        UsageError: a context of a lab names another machine, or an AWS context names this one.
+    An endpoint that only an AWS profile names is checked later, when the profile is read.
     """
-    local = context.endpoint_url is not None and is_loopback(context.endpoint_url)
-    if context.kind is ContextKind.LAB and not local:
+    is_local = context.endpoint_url is not None and is_loopback(context.endpoint_url)
+    if context.kind is ContextKind.LAB and not is_local:
         raise UsageError(
             "the lab context", f"its endpoint is {context.endpoint_url or 'AWS'}, not localhost", "hsmctl lab up"
         )
-    if context.emulator and context.endpoint_url is not None and not local:
+    if context.emulator and context.endpoint_url is not None and not is_local:
         why = f"it has emulator = true, but its endpoint {context.endpoint_url} is not localhost"
         raise UsageError(f"context {context.name}", why, NAME_EMULATOR)
-    if context.environment is ContextKind.AWS and local:
+    if context.environment is ContextKind.AWS and is_local:
         raise UsageError(
             f"context {context.name}" if context.name else "AWS configuration",
             f"the AWS endpoint {context.endpoint_url} is localhost",

@@ -1,4 +1,7 @@
-"""The texts of the manual: its pages, and the sections that have a name of their own."""
+"""Reads the Markdown pages of the manual in `hsmctl/manual`, which `hsmctl help NAME` shows.
+
+NAME is a page, or one of the `SECTIONS` of a page that can be shown on their own.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,14 @@ MANUAL = Path(__file__).parents[1] / "manual"
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """What stands under one `##` heading of a page."""
+    """The part of a page under one `##` heading."""
 
     page: str
     heading: str
 
     @property
     def link(self) -> str:
-        """The target of a Markdown link to it."""
+        """The target of a Markdown link to the section."""
         return f"{self.page}.md#{anchor(self.heading)}"
 
 
@@ -37,21 +40,22 @@ SECTIONS: Mapping[str, Section] = {
     "unattended": Section("security", "Passwords and unattended use"),
     "verdicts": Section("output", "Results and symbols"),
 }
-"""Releases had pages of these names, and their messages and alert rules refer to them."""
+"""The sections that have a help topic of their own. Earlier releases had pages of these names, and their messages and
+alert rules still refer to them."""
 
 
 def anchor(heading: str) -> str:
-    """What follows `#` in a link to this heading, by GitHub's rule."""
+    """Return what follows `#` in a link to this heading, by GitHub's rule."""
     return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
 
 
 def page_names() -> list[str]:
-    """The pages, sorted."""
+    """Return the sorted names of all pages."""
     return [path.stem for path in sorted(MANUAL.glob("*.md"))]
 
 
 def manual_text(name: str) -> str:
-    """The Markdown of a page, or of a named section as a page of its own."""
+    """Return the Markdown of a page, or of a named section formatted as a page of its own."""
     if name not in SECTIONS:
         return (MANUAL / f"{name}.md").read_text(encoding="utf-8")
     section = SECTIONS[name]

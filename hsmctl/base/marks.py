@@ -1,6 +1,7 @@
-"""The marks of tables and screens, each with one meaning, an ASCII form, a description and a tone.
+"""The status symbols of tables and screens, such as `✓` and `×`, which the code calls marks.
 
-The command line and the terminal UI both use them and choose the colours; no mark can be recognized only by its colour.
+Each mark has a symbol, an ASCII fallback, a description and a tone. The command line and the terminal UI each choose
+the colour for a tone. No mark can be recognized by its colour alone.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ class Tone(StrEnum):
 
 
 class Mark(Enum):
-    """A mark; worst first, which is the sort order of lists. Those that differ only in degree share a sign."""
+    """A status symbol. The members are listed worst first, which is the sort order of lists.
+
+    Marks that differ only in degree share a symbol.
+    """
 
     BAD = ("×", "x", "failed or missing", Tone.BAD)
     DIFFERENT = ("≠", "#", "different key value", Tone.BAD)
@@ -41,4 +45,4 @@ class Mark(Enum):
 
 
 SIGNS = (Mark.REPORTED, Mark.BAD, Mark.ATTENTION, Mark.UNREADABLE, Mark.PENDING, Mark.DIFFERENT, Mark.ATTRIBUTES)
-"""One mark for each sign, as a legend lists them."""
+"""One mark for each distinct symbol, in the order of a legend."""

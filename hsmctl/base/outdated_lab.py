@@ -1,4 +1,8 @@
-"""Tells from its folder whether another version of hsmctl started a running lab: its HSMs would refuse this one."""
+"""Detects a running lab (the local emulation of AWS and HSMs) that another version of hsmctl started.
+
+Its HSMs would refuse this version, so the operator is told to restart it. Only the lab's folder is read, in which its
+supervisor process records its version and port.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +15,16 @@ from hsmctl.base.stopped_lab import is_stopped
 
 
 def outdated_lab_error(folder: Path, endpoint_url: str | None = None) -> Conflict | None:
-    """The error if the lab needs a restart; with `endpoint_url`, only if that is the lab's endpoint."""
+    """Return an error if the lab in this folder needs a restart, otherwise None.
+
+    Args:
+        endpoint_url: If given, the lab is only reported if it listens on this endpoint.
+    """
     try:
         supervisor = json.loads((folder / "supervisor.json").read_text())
     except (OSError, ValueError):
         return None
-    version = supervisor.get("version", "0.1.0")  # which did not write its version
+    version = supervisor.get("version", "0.1.0")  # 0.1.0 did not record its version
     if version == __version__ or is_stopped(folder):
         return None
     if endpoint_url not in (None, f"http://127.0.0.1:{supervisor['port']}"):

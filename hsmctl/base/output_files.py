@@ -35,21 +35,21 @@ from hsmctl.base.text_format import shell_word
 
 STANDARD_OUTPUT = Path("-")
 _STREAM = re.compile(r"/dev/(null|stdout|stderr|fd/[0-9]{1,6})")
-_OTHER_NAME = "choose another name for the output"
-_MOVE = "choose another name, or move it away"
+_OTHER_NAME_HINT = "choose another name for the output"
+_MOVE_HINT = "choose another name, or move it away"
 
 
-class _Running(NamedTuple):
-    """What the rule needs to know of the running command."""
+class _RunningCommand(NamedTuple):
+    """The facts about the running command that decide which files it may write."""
 
     inputs: tuple[Path, ...] = ()
     environ: Mapping[str, str] = os.environ
     stdout: TextIO | None = None
-    """Set if one of its outputs is `-`."""
+    """The command's standard output if one of its outputs is `-`, otherwise None."""
 
 
-_NO_COMMAND = _Running()
-_RUNNING: ContextVar[_Running] = ContextVar("running", default=_NO_COMMAND)
+_NO_COMMAND = _RunningCommand()
+_RUNNING: ContextVar[_RunningCommand] = ContextVar("running", default=_NO_COMMAND)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,13 +57,13 @@ class FileKind:
     """A kind of output: what it may replace, and how it is written."""
 
     earlier: bytes | None = None
-    """Regular expression that matches the start of such an output; `.` matches any byte. None: the file must be new.
-
-    With it, the output can also go to /dev/stdout, /dev/stderr, /dev/null or /dev/fd/N."""
+    """A regular expression for the start of an earlier output of this kind, which may be replaced; `.` matches any
+    byte. None means that the file must be new. With a pattern, the output can also go to /dev/stdout, /dev/stderr,
+    /dev/null or /dev/fd/N."""
     mode: int | None = None
     """Exact mode of the file; None is 0644 less the umask."""
     beside: Mapping[str, FileKind] = field(default_factory=dict)
-    """The files that are written with it, by what is appended to its name."""
+    """The companion files that are written with it, by the suffix that is appended to its name."""
     updated: bool = False
     """Whether the command's purpose is to read this file and write it again, so that it may be an input too."""
     makes_folder: bool = False
@@ -85,11 +85,13 @@ SIGNATURE = FileKind(earlier=rb"((.{32}){8,32}|\x30\x81?.\x02.{40,140})\Z")
 
 @contextmanager
 def protecting(inputs: Iterable[Path], environ: Mapping[str, str], stdout: TextIO | None = None) -> Iterator[None]:
-    """Name the inputs of the command that runs in this context, and the environment that locates its configuration.
+    """Declare the running command's input files for the `with` block, so that no output replaces them.
 
-    `stdout` gets the output `-`, which is refused without it.
+    Args:
+        environ: The environment that locates the configuration and the state, which are protected too.
+        stdout: The stream for the output `-`, which is refused without one.
     """
-    token = _RUNNING.set(_Running(tuple(inputs), environ, stdout))
+    token = _RUNNING.set(_RunningCommand(tuple(inputs), environ, stdout))
     try:
         yield
     finally:
@@ -97,28 +99,30 @@ def protecting(inputs: Iterable[Path], environ: Mapping[str, str], stdout: TextI
 
 
 def check_outputs(*outputs: tuple[Path, FileKind]) -> None:
-    """Refuse the outputs of a command, with the files beside them.
+    """Check that each output and its companion files may be written, without writing anything.
 
-    Raises:
-        HsmctlError: the `refusal` or the `failure` of the kind.
-        UsageError: a folder or a device stands in place of an earlier output, or the output cannot be `-`.
+    Raises the `refusal` error of the output's kind if a file may not be replaced, and its `failure` error if the folder
+    cannot be written. Raises UsageError if the path is a folder or a device, or if the output cannot be `-`.
     """
-    read = _RUNNING.get().inputs
-    earlier = list[Path]()
-    for main, kind in outputs:
-        if main == STANDARD_OUTPUT:
+    inputs = _RUNNING.get().inputs
+    checked_paths = list[Path]()
+    for main_path, kind in outputs:
+        if main_path == STANDARD_OUTPUT:
             _standard_output(kind)
             continue
-        if _is_stream(main, kind):
+        if _is_stream(main_path, kind):
             continue
-        for path, its in {main: kind, **{Path(f"{main}{end}"): its for end, its in kind.beside.items()}}.items():
-            with _explained(path, kind):
-                if any(_same(path, other) for other in earlier):
-                    raise kind.refusal(str(path), "two outputs would be written to this file", _OTHER_NAME)
-                if objection := _objection(path, its, read):
+        for path, file_kind in {
+            main_path: kind,
+            **{Path(f"{main_path}{suffix}"): file_kind for suffix, file_kind in kind.beside.items()},
+        }.items():
+            with _write_errors(path, kind):
+                if any(_is_same_file(path, other) for other in checked_paths):
+                    raise kind.refusal(str(path), "two outputs would be written to this file", _OTHER_NAME_HINT)
+                if objection := _refusal_reason(path, file_kind, inputs):
                     raise kind.refusal(str(path), *objection)
                 _check_folder(path, kind)
-            earlier.append(path)
+            checked_paths.append(path)
 
 
 def write_output(path: Path, kind: FileKind, data: bytes) -> None:
@@ -133,23 +137,20 @@ def write_output(path: Path, kind: FileKind, data: bytes) -> None:
 
 @contextmanager
 def output_stream(path: Path, kind: FileKind) -> Iterator[BinaryIO]:
-    """A stream whose content appears at the path, complete, only if the context ends without an error.
+    """Yield a stream whose content appears at the path only if the `with` block ends without an error.
 
-    Standard output and the other open streams get it at once.
-
-    Raises:
-        HsmctlError: as `check_outputs`.
-        Unreachable: the disk is full, or failed.
+    Standard output and the other open streams get the content at once. Raises the errors of `check_outputs`, and
+    Unreachable if the disk is full or has failed.
     """
     check_outputs((path, kind))
-    with _explained(path, kind):
+    with _write_errors(path, kind):
         if path == STANDARD_OUTPUT:
             stdout = _standard_output(kind).buffer
             yield stdout
             stdout.flush()
             return
         if _is_stream(path, kind):
-            with _opened(path) as stream:
+            with _open_stream(path) as stream:
                 yield stream
             return
         if kind.makes_folder:
@@ -160,13 +161,13 @@ def output_stream(path: Path, kind: FileKind) -> Iterator[BinaryIO]:
 
 
 def _standard_output(kind: FileKind) -> TextIO:
-    """The standard output of the running command; raises UsageError if this kind of output cannot go there."""
+    """Return the command's standard output, or raise UsageError if this kind of output cannot go there."""
     stdout = _RUNNING.get().stdout
     what = "cannot write to standard output"
     if stdout is None:
         raise UsageError(what, "this output must be a file", "name a file")
     if kind.beside:
-        raise UsageError(what, f"{' and '.join(f'FILE{end}' for end in kind.beside)} go beside it", "name a file")
+        raise UsageError(what, f"{' and '.join(f'FILE{suffix}' for suffix in kind.beside)} go beside it", "name a file")
     if kind.is_secret and stdout.isatty():
         raise UsageError(what, "it is a terminal, and the output is secret", "name a file, or use a pipe")
     return stdout
@@ -176,38 +177,41 @@ def _is_stream(path: Path, kind: FileKind) -> bool:
     return kind.earlier is not None and not kind.beside and bool(_STREAM.fullmatch(str(path)))
 
 
-def _opened(stream: Path) -> BinaryIO:
-    """The open descriptor itself: opened again by its name, a file that it only reads could be written."""
+def _open_stream(stream: Path) -> BinaryIO:
+    """Open /dev/null, or duplicate the descriptor that a path such as /dev/fd/3 stands for.
+
+    Opening the path itself could give write access to a file that the descriptor only reads.
+    """
     if stream.name == "null":
         return stream.open("wb")
     return os.fdopen(os.dup({"stdout": 1, "stderr": 2}.get(stream.name) or int(stream.name)), "wb")
 
 
-def _objection(path: Path, kind: FileKind, inputs: Iterable[Path]) -> tuple[str, str] | None:
-    """Why the file may not be written, and what to do; None if it may."""
-    if owned := own_file(path, _RUNNING.get().environ):
-        return owned, _OTHER_NAME
+def _refusal_reason(path: Path, kind: FileKind, inputs: Iterable[Path]) -> tuple[str, str] | None:
+    """Return why the file may not be written and what to do about it, or None if it may be written."""
+    if purpose := own_file(path, _RUNNING.get().environ):
+        return purpose, _OTHER_NAME_HINT
     if kind.earlier is None:
         if os.path.lexists(path):
-            return ("the file exists", _MOVE)
+            return ("the file exists", _MOVE_HINT)
         return None
     if not path.exists():
         return None
     if not path.is_file():
-        raise UsageError(str(path), "not a regular file", _OTHER_NAME)
-    if not kind.updated and any(_same(path, each) for each in inputs):
-        return "it is an input of this command", _OTHER_NAME
+        raise UsageError(str(path), "not a regular file", _OTHER_NAME_HINT)
+    if not kind.updated and any(_is_same_file(path, input_path) for input_path in inputs):
+        return "it is an input of this command", _OTHER_NAME_HINT
     with path.open("rb") as stream:
         content = stream.read(LARGEST_DOCUMENT)
     if holds_key(content):
-        return "it holds a private or secret key", _OTHER_NAME
+        return "it holds a private or secret key", _OTHER_NAME_HINT
     is_earlier = not content or re.match(kind.earlier, content, re.DOTALL)
     if is_earlier:
         return None
-    return ("the file exists and is not an earlier output of this command", _MOVE)
+    return ("the file exists and is not an earlier output of this command", _MOVE_HINT)
 
 
-def _same(path: Path, other: Path) -> bool:
+def _is_same_file(path: Path, other: Path) -> bool:
     with suppress(OSError, ValueError):
         return os.path.realpath(path) == os.path.realpath(other) or path.samefile(other)
     return False
@@ -216,21 +220,22 @@ def _same(path: Path, other: Path) -> bool:
 def _check_folder(path: Path, kind: FileKind) -> None:
     folder = path.parent
     if kind.makes_folder:
-        folder = next(each for each in path.absolute().parents if each.exists())
+        folder = next(parent for parent in path.absolute().parents if parent.exists())
     if not folder.is_dir() or not os.access(folder, os.W_OK):
         why = "its folder cannot be written" if folder.is_dir() else "its folder does not exist"
         raise kind.failure(str(path), why, f"ls -ld {shell_word(folder)}")
 
 
 @contextmanager
-def _explained(path: Path, kind: FileKind) -> Iterator[None]:
+def _write_errors(path: Path, kind: FileKind) -> Iterator[None]:
+    """Convert an OSError from checking or writing an output into an error of hsmctl with a hint."""
     folder = shell_word(path.parent)
     try:
         yield
     except BrokenPipeError:
         raise
     except FileExistsError as error:
-        raise kind.refusal(str(path), "the file exists", _MOVE) from error
+        raise kind.refusal(str(path), "the file exists", _MOVE_HINT) from error
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
         raise kind.failure(str(path), error.strerror or str(error), f"ls -ld {folder}") from error
     except OSError as error:

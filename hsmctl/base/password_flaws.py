@@ -1,4 +1,8 @@
-"""What is wrong with a stored password, wherever it is kept. A wrong one would cost the user one of a few logins."""
+"""Detects stored passwords that are probably wrong: stray characters, a JSON document, or a placeholder.
+
+An HSM locks a user after a few failed logins, so the code that reads a password from a file, a command or AWS checks it
+here before it is tried.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +11,10 @@ import re
 from hsmctl.base.text_file import lookalike
 
 _JSON = re.compile(r"""\s*(\{\s*|\{.*:.*|\{\s*["'].*\}\s*|\[\s*["{].*\]\s*)""", re.DOTALL)
-"""An object or list, also a damaged one or its first line. A generated password can begin with a bracket too."""
+"""Matches a JSON object or list, even if damaged or cut after its first line. A leading bracket is not enough, because
+a generated password can begin with one."""
 _TEMPLATE = re.compile(r"<[\w .-]+>|\$\{.+\}|\{\{.+\}\}|%%.+%%|(.)\1+")
+"""Matches a template variable such as `<password>` or `${PIN}`, or one repeated character."""
 _COUNTING = re.compile("0?12345678(90?)?")
 _PLACEHOLDER_PARTS = re.compile("change(me|it|this)|replace(me|this)|placeholder|tobe(changed|replaced|set)")
 _PLACEHOLDER_WORDS = re.compile(
@@ -18,7 +24,7 @@ _PLACEHOLDER_WORDS = re.compile(
 
 
 def stray_characters(password: str) -> str:
-    """What an editor, a shell or a copy probably added to a password; empty if nothing."""
+    """Describe what an editor, a shell or copying probably added to a password; empty if nothing."""
     if "\n" in password.strip():
         lines = password.strip().count("\n") + 1
         return f"it has {lines} lines"
@@ -34,12 +40,12 @@ def stray_characters(password: str) -> str:
 
 
 def looks_like_json(text: str) -> bool:
-    """Whether a text is meant as a JSON document, valid or not."""
+    """Return whether a text is meant as a JSON document, valid or not."""
     return _JSON.fullmatch(text) is not None
 
 
 def is_placeholder(password: str) -> bool:
-    """Whether a password only keeps the place of a real one, as `changeme` does in a template."""
+    """Return whether a password is only a stand-in for a real one, like `changeme` in a template."""
     if _TEMPLATE.fullmatch(password) or _COUNTING.fullmatch(password):
         return True
     letters = re.sub(r"[\W\d_]", "", password.lower())

@@ -1,4 +1,8 @@
-"""Reads PEM (RFC 7468), also after an editor, a mail program, or a YAML or JSON file has changed its layout."""
+"""Reads certificates and keys from PEM (RFC 7468), DER, hex or base64 files that operators supply.
+
+PEM is accepted even after an editor, a mail program, or a YAML or JSON file has changed its line breaks and
+indentation. `PemBlock.pem` restores the usual layout for stricter parsers.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +19,7 @@ from hsmctl.base.text_file import decoded, read_bytes
 _BOUNDARY = re.compile(r"-----(BEGIN|END) ([A-Z0-9#. ]{1,40})-----")
 _HEADER = re.compile(r"(?:Proc-Type|DEK-Info): *[\w,-]+", re.ASCII)
 _LAYOUT = re.compile(r"\\[rn]|[\s\u200b\ufeff]")
+"""Matches what may stand between base64 characters: whitespace, invisible characters and escaped line ends."""
 _DER_CERTIFICATE = re.compile(rb"\x30\x82..\x30[\x81\x82]", re.DOTALL)
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x19\x1b-\x1f]")
 
@@ -25,7 +30,7 @@ class PemBlock(NamedTuple):
     label: str
     der: bytes
     headers: tuple[str, ...] = ()
-    """How a key in OpenSSL's traditional format is encrypted."""
+    """The header lines that say how a key in OpenSSL's traditional format is encrypted."""
 
     @property
     def pem(self) -> bytes:
@@ -36,39 +41,37 @@ class PemBlock(NamedTuple):
 
 
 def text_of(data: bytes) -> str:
-    """The text in a file; empty if the file is binary."""
+    """Decode a file's content as text; return an empty string if it is binary."""
     text = decoded(data, "the file", strict=False).replace("\xa0", " ").rstrip("\0\x1a")
     return "" if _CONTROL.search(text) else text
 
 
 def pem_blocks(data: bytes, name: str = "the PEM file") -> list[PemBlock]:
-    """The PEM blocks in a file, in their order.
+    """Return the PEM blocks of a file in their order. `name` is what errors call the file.
 
-    Raises:
-        UsageError: A block is incomplete or damaged.
+    Raises UsageError if a block is incomplete or damaged.
     """
-    return list(_blocks(text_of(data), name))
+    return list(_parse_blocks(text_of(data), name))
 
 
 def read_certificates(path: Path) -> str:
-    """The certificates and requests of a PEM or DER file in the usual PEM; never a private key that stands beside them.
+    """Return the certificates and certificate requests of a PEM or DER file as normalized PEM.
 
-    The text of a file without PEM is returned as it is, for the caller's parser to refuse.
+    A private key in the same file is left out. The text of a file without PEM is returned unchanged, for the caller's
+    parser to refuse.
 
-    Raises:
-        OSError: The file cannot be read.
-        UsageError: It is too large or damaged.
+    Raises OSError if the file cannot be read, and UsageError if it is too large, is damaged or holds only other blocks.
     """
     data = read_bytes(path)
     blocks = [PemBlock("CERTIFICATE", data)] if _DER_CERTIFICATE.match(data) else pem_blocks(data, str(path))
     if not blocks:
         return decoded(data, str(path), strict=False)
-    public = "".join(block.pem.decode() for block in blocks if "CERTIFICATE" in block.label)
-    if not public:
+    certificates = "".join(block.pem.decode() for block in blocks if "CERTIFICATE" in block.label)
+    if not certificates:
         is_bundle = blocks[0].label == "PKCS7"
         hint = "convert it: openssl pkcs7 -print_certs -in FILE" if is_bundle else "check that it is the right file"
         raise UsageError(str(path), f"it holds a {blocks[0].label} block and no certificate", hint)
-    return public
+    return certificates
 
 
 def from_hex(text: str) -> bytes:
@@ -89,26 +92,26 @@ def from_base64(text: str) -> bytes:
 
 
 def binary_of(data: bytes) -> bytes:
-    """The bytes that a file holds as hexadecimal or base64 text; any other file unchanged."""
+    """Decode a file's content if it is hexadecimal or base64 text; return any other content unchanged."""
     text = text_of(data)
     return from_hex(text) or from_base64(text) or data
 
 
-def _blocks(text: str, name: str) -> Iterator[PemBlock]:
+def _parse_blocks(text: str, name: str) -> Iterator[PemBlock]:
     boundaries = _BOUNDARY.finditer(text)
     for begin in boundaries:
         end = next(boundaries, None)
         if begin[1] != "BEGIN":
-            raise _damaged(name, begin, "has no BEGIN line")
+            raise _damage_error(name, begin, "has no BEGIN line")
         if end is None or end.groups() != ("END", begin[2]):
-            raise _damaged(name, begin, "has no END line")
+            raise _damage_error(name, begin, "has no END line")
         body = text[begin.end() : end.start()]
         der = from_base64(_HEADER.sub("", body))
         if not der:
-            raise _damaged(name, begin, "is not valid base64")
+            raise _damage_error(name, begin, "is not valid base64")
         yield PemBlock(begin[2], der, tuple(_HEADER.findall(body)))
 
 
-def _damaged(name: str, boundary: re.Match[str], why: str) -> UsageError:
+def _damage_error(name: str, boundary: re.Match[str], why: str) -> UsageError:
     line = boundary.string.count("\n", 0, boundary.start()) + 1
     return UsageError(f"cannot read {name}", f"the {boundary[2]} at line {line} {why}", "copy the whole file again")

@@ -1,4 +1,8 @@
-"""Waits until AWS reaches a state; botocore has no waiters for CloudHSMv2."""
+"""Polls until an AWS resource reaches a state, because botocore has no waiters for CloudHSMv2.
+
+A wait is a generator. It yields a progress message after each poll, for the caller to show, and returns the final
+value; callers write `cluster = yield from poll_until(...)`.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +32,14 @@ def until(
     every: float,
     limit: timedelta,
 ) -> Wait[T]:
-    """Call `look` until its value is done, and return that value.
+    """Call `look` until `done` accepts its value, and return that value.
 
-    The pauses start short and grow to `every` seconds, so a quick change is seen at once.
-    `look` raises an error for a state from which the wanted one cannot be reached.
+    Raises Unreachable after `limit`, or after a longer --timeout. The wanted state can still be reached later.
 
-    Raises:
-        Unreachable: `limit` passed, or a longer --timeout; the wanted state can still come later.
+    Args:
+        look: Reads the current state. It must raise an error for a state from which the wanted one cannot be reached.
+        says: Describes a state, for the progress messages and the timeout error.
+        every: The longest pause in seconds. Pauses start short and grow, so that a quick change is seen at once.
     """
     seconds = patience(limit.total_seconds())
     deadline = clock.monotonic() + seconds

@@ -1,4 +1,8 @@
-"""Private files and folders: modes 0600 and 0700, and atomic writes."""
+"""Writes files atomically, and creates files and folders that only their owner can read (0600 and 0700).
+
+hsmctl's state, its configuration and its output files are written this way, so that neither a crash nor a concurrent
+reader ever meets half a file.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ _DESCRIPTORS = Path("/proc/self/fd")
 
 
 def private_folder(path: Path) -> Path:
-    """The folder, created with its missing parents, all with mode 0700 as the XDG specification requires."""
+    """Create the folder and its missing parents with mode 0700, as XDG requires, and return it."""
     if not path.is_dir():
         private_folder(path.parent)
         path.mkdir(mode=0o700, exist_ok=True)
@@ -34,45 +38,48 @@ def write_atomically(path: Path, data: bytes, mode: int) -> None:
 
 @contextmanager
 def atomic_writer(path: Path, mode: int | None, *, replaces: bool = True) -> Iterator[BinaryIO]:
-    """A stream whose content appears at the path, complete, if the context ends without an error.
+    """Yield a stream whose content appears at the path only if the `with` block ends without an error.
 
-    The mode is exact; None is 0644 less the umask.
+    Raises FileExistsError if the file exists and `replaces` is false.
 
-    Raises:
-        FileExistsError: the file exists, and `replaces` is false.
+    Args:
+        mode: The exact mode of the file. None means 0644 less the umask.
     """
-    hidden = path.with_name(f".hsmctl-{os.urandom(8).hex()}")
+    temporary_path = path.with_name(f".hsmctl-{os.urandom(8).hex()}")
     try:
-        with _temporary(hidden, 0o644 if mode is None else 0o600) as stream:
+        with _open_temporary(temporary_path, 0o644 if mode is None else 0o600) as stream:
             if mode is not None:
                 os.fchmod(stream.fileno(), mode)
             yield stream
             stream.flush()
             os.fsync(stream.fileno())
-            if not hidden.exists():
-                # Only with src_dir_fd, which an absolute path does not use, Python follows the link to the file.
-                os.link(_DESCRIPTORS / str(stream.fileno()), hidden, src_dir_fd=stream.fileno())
+            if not temporary_path.exists():
+                # The absolute path ignores src_dir_fd, but without it Python would not follow the link in /proc.
+                os.link(_DESCRIPTORS / str(stream.fileno()), temporary_path, src_dir_fd=stream.fileno())
         if replaces:
-            hidden.replace(path)
+            temporary_path.replace(path)
         else:
-            _name_new(hidden, path)
+            _link_without_replacing(temporary_path, path)
     finally:
         with suppress(OSError):
-            hidden.unlink()
+            temporary_path.unlink()
     with suppress(PermissionError):  # a folder that may be written but not read
         _sync_folder(path.parent)
 
 
-def _temporary(path: Path, mode: int) -> BinaryIO:
-    """A file without a name, of which a killed process leaves nothing; where the system has none, this path."""
+def _open_temporary(path: Path, mode: int) -> BinaryIO:
+    """Open an unnamed file in the folder of `path`, so that a killed process leaves nothing behind.
+
+    If the system has no O_TMPFILE, the file is created at `path` instead.
+    """
     if hasattr(os, "O_TMPFILE") and _DESCRIPTORS.is_dir():
         with suppress(OSError):
             return os.fdopen(os.open(path.parent, os.O_TMPFILE | os.O_WRONLY, mode), "wb")
     return os.fdopen(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode), "wb")
 
 
-def _name_new(file: Path, path: Path) -> None:
-    """Give the file a name that no other has, even if another process takes that name at this moment."""
+def _link_without_replacing(file: Path, path: Path) -> None:
+    """Give the file the name `path`, and fail if that exists, even if another process has just created it."""
     try:
         os.link(file, path)
     except OSError:
@@ -82,7 +89,10 @@ def _name_new(file: Path, path: Path) -> None:
 
 
 def set_aside(path: Path) -> Path:
-    """Rename a damaged file to a name that no file has, so that it is neither used nor overwritten; returns that."""
+    """Rename a damaged file to an unused name, so that it is neither read nor overwritten.
+
+    Returns the new path.
+    """
     names = (path.with_name(f"{path.name}.damaged{number or ''}") for number in count())
     return path.rename(next(name for name in names if not name.exists()))
 

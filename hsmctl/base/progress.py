@@ -1,7 +1,8 @@
-"""Where long work says what it waits for and how far it has come.
+"""Lets long work report what it is waiting for and how far it has come.
 
-On a terminal, `cli.progress_line` shows the newest message. The error of a time-out, and a screen that fills while it
-loads, read the `Activity` of the work.
+Work wraps a wait in `waiting_on` and a paged listing in `track_listing`. Both are recorded in the current `Activity`,
+from which a timeout error says what was running, and from which a screen shows partial results while it loads. Messages
+go to the logger `PROGRESS`; on a terminal, `cli.progress_line` shows the newest.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _SLOW_SECONDS = 3.0
 
 
 class Tally:
-    """What a listing has read so far."""
+    """The items that a paged listing has read so far, with an estimate of the remaining time."""
 
     def __init__(self, noun: str, clock: Clock) -> None:
         self._noun = noun
@@ -50,21 +51,21 @@ class Tally:
 
     @property
     def says(self) -> str:
-        """Return how far it got: `read 4,000 of 10,000 keys`."""
+        """The progress as text: `read 4,000 of 10,000 keys`."""
         return f"read {counted_of(len(self.items), self.total, self._noun)}"
 
     @property
     def with_estimate(self) -> str:
-        """Return how far it got, and how long the rest will take."""
+        """The progress as text, followed by the estimated remaining time if that is known."""
         if self.seconds_to_go is None or self.seconds_to_go < 1:
             return self.says
         return f"{self.says}, about {lasting(timedelta(seconds=self.seconds_to_go))} left"
 
 
 class Activity:
-    """The open waits and listings of a piece of work, with those of the threads that it started.
+    """The unfinished waits and listings of a piece of work, including those of the threads it started.
 
-    One that has timed out or was interrupted stays open, so that the error can name it.
+    A wait or listing that has timed out or was interrupted stays recorded, so that the error can name it.
     """
 
     def __init__(self, outer: Activity | None = None) -> None:
@@ -73,24 +74,24 @@ class Activity:
 
     @property
     def waiting_for(self) -> str:
-        """Return the newest open wait; empty if there is none."""
+        """The description of the newest unfinished wait; empty if there is none."""
         return next((entry for entry in self._entries[::-1] if isinstance(entry, str)), "")
 
     @property
     def slowest(self) -> Tally | None:
-        """Return the open listing that has the longest way to go, of those that have read something."""
+        """The unfinished listing with the most time to go, among those that have read something."""
         tallies = [entry for entry in self._entries[::-1] if isinstance(entry, Tally) and entry.items]
         return max(tallies, key=lambda tally: tally.seconds_to_go or 0.0, default=None)
 
     def read_so_far(self, kind: type[T]) -> list[T]:
-        """Return the items of this class that the longest open listing of them has read."""
+        """Return the items of class `kind` from the unfinished listing that has read the most of them."""
         tallies = [entry for entry in self._entries[:] if isinstance(entry, Tally)]
         listings = [[item for item in tally.items[:] if isinstance(item, kind)] for tally in tallies]
         return max(listings, key=len, default=[])
 
     @contextmanager
     def opened(self, entry: str | Tally) -> Iterator[None]:
-        """Keep a wait or a listing open, here and in the work that this is a part of."""
+        """Record a wait or listing during the `with` block, in this activity and all enclosing ones."""
         for activity in self._with_outer:
             activity._entries.append(entry)
         stays_open = False
@@ -109,31 +110,34 @@ _CURRENT: ContextVar[Activity] = ContextVar("activity")
 
 
 def current_activity() -> Activity:
-    """Return the activity of the running work; an empty one if nobody follows the work."""
+    """Return the activity of the running work, or an empty one if no activity is being recorded."""
     return _CURRENT.get(None) or Activity()
 
 
 @contextmanager
 def followed(activity: Activity | None = None) -> Iterator[Activity]:
-    """Record the work in this context in an activity; by default in a new one, as a part of the current one."""
+    """Record the waits and listings of the `with` block in an activity, and yield that activity.
+
+    By default it is a new one, nested in the current activity.
+    """
     activity = activity or Activity(current_activity())
-    before = _CURRENT.set(activity)
+    reset_token = _CURRENT.set(activity)
     try:
         yield activity
     finally:
-        _CURRENT.reset(before)
+        _CURRENT.reset(reset_token)
 
 
 @contextmanager
 def awaited(what: str) -> Iterator[None]:
-    """Say what the work in this context waits for, such as `cloudhsm-cli on app1`."""
+    """Record what the `with` block waits for, such as `cloudhsm-cli on app1`, for a timeout error."""
     with current_activity().opened(what):
         yield
 
 
 @contextmanager
 def tallied(noun: str, clock: Clock) -> Iterator[Tally]:
-    """Count the things that the listing in this context reads; `noun` names one of them."""
+    """Yield a `Tally` to which the `with` block adds the pages of a listing. `noun` names one item."""
     tally = Tally(noun, clock)
     with current_activity().opened(tally):
         yield tally
@@ -141,7 +145,7 @@ def tallied(noun: str, clock: Clock) -> Iterator[Tally]:
 
 @contextmanager
 def reported_if_slow(message: str) -> Iterator[None]:
-    """Report the message if the work in this context takes unusually long."""
+    """Show the message as progress if the `with` block takes longer than `_SLOW_SECONDS`."""
     timer = threading.Timer(_SLOW_SECONDS, PROGRESS.debug, ("%s", message))
     timer.daemon = True
     timer.start()

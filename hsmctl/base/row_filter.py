@@ -1,7 +1,8 @@
-"""The filter grammar: `text`, `!text`, `te*t`, `column:value`, `"two words"`, `-f fuzzy`; all terms must match.
+"""Parses and applies the filters that operators type to narrow a table; `GRAMMAR` lists their forms.
 
-Filters ignore case and do not depend on the kind of rows. A term about a property that is no column, such as
-`age:>90d`, is only parsed here: whoever names the property tests it.
+A filter is a list of terms, all of which must match. It ignores case and works on the text of the cells, so it fits any
+table. A term about a *property*, which is a value without a column such as `age:>90d`, is only parsed here: the caller
+that declares the property tests it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ GRAMMAR = (
     ("-f txt", "rows with these letters in this order"),
     ("two terms", "rows that match both"),
 )
-"""The forms and what they show, for the help."""
+"""Each form of a term with the rows that it selects, for the help."""
 
 _WORD = re.compile(r'(?P<not>!?)(?:(?P<column>[^\s":]+):)?(?:"(?P<quoted>[^"]*)"?|(?P<bare>\S*))(?:\s+|$)')
 _FUZZY = "-f"
@@ -28,16 +29,18 @@ _COMPARISON = re.compile(r"[<>=]")
 
 
 class Condition(NamedTuple):
-    """A term `property:value`."""
+    """A term `property:value`, which the caller must test itself."""
 
     name: str
     value: str
     wanted: bool
-    """False if it is negated."""
+    """False if the term is negated with `!`."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Term:
+    """A term that searches the text of a row for `needle`. `wanted` is False if it is negated with `!`."""
+
     needle: str
     column: int | None
     """The number of the column to search; None is any column."""
@@ -45,13 +48,14 @@ class _Term:
     pattern: re.Pattern[str] | None = None
     """The pattern to match; None searches for `needle` as plain text."""
     like_column: bool = False
-    """Whether it is text only because it names no column, or has `=`, `<` or `>` instead of the colon."""
+    """Whether the term looks like a mistyped column filter: its column does not exist, or it has `=`, `<` or `>`
+    instead of the colon. It is searched as plain text."""
 
     def keeps(self, row: str) -> bool:
-        within = row if self.column is None else row.split("\n")[self.column]
+        text = row if self.column is None else row.split("\n")[self.column]
         if self.pattern is not None:
-            return (self.pattern.search(within) is not None) is self.wanted
-        return (self.needle in within) is self.wanted
+            return (self.pattern.search(text) is not None) is self.wanted
+        return (self.needle in text) is self.wanted
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +83,7 @@ class Filter:
             if word["column"] in properties and word["column"] not in names:
                 conditions.append(Condition(word["column"], word["quoted"] or word["bare"] or "", not word["not"]))
                 continue
-            term = _term(word, names, properties, fuzzy=fuzzy)
+            term = _parse_term(word, names, properties, fuzzy=fuzzy)
             if term.needle:
                 terms.append(term)
             else:
@@ -87,28 +91,29 @@ class Filter:
         return cls(tuple(terms), tuple(conditions), tuple(unfinished))
 
     def keeps(self, row: str) -> bool:
-        """Whether the filter keeps a row, given as text from `searchable`."""
+        """Return whether the filter keeps a row, which `searchable_text` has converted to one string."""
         for term in self.terms:  # noqa: SIM110 - a loop is faster, and this runs for every row after each key press
             if not term.keeps(row):
                 return False
         return True
 
     def selects(self, cells: Sequence[str], random: Collection[int]) -> bool:
-        """Whether the filter selects a row for a change.
+        """Return whether the filter selects a row for a change, which is stricter than `keeps`.
 
-        The columns with the numbers in `random` hold values that any text can match by chance, so they are searched
-        only by a term that names them.
+        Args:
+            random: The numbers of the columns whose values any text can match by chance, such as ids. They are searched
+                only by a term that names the column.
         """
         whole = searchable(cells)
         meaningful = searchable(cell for number, cell in enumerate(cells) if number not in random)
         return all(term.keeps(meaningful if term.column is None else whole) for term in self.terms)
 
     def names_column(self, column: int) -> bool:
-        """Whether a term searches only the column with this number."""
+        """Return whether any term searches only the column with this number."""
         return any(term.column == column for term in self.terms)
 
     def unknown_column(self, rows: Sequence[str]) -> str | None:
-        """The first term that seems to name a column that does not exist: no row has it as text either."""
+        """Return the first term that looks like a mistyped column filter and occurs in no row."""
         for term in self.terms:
             if term.like_column and not any(term.keeps(row) is term.wanted for row in rows):
                 return term.needle
@@ -119,12 +124,12 @@ class Filter:
 
 
 def searchable(cells: Iterable[str]) -> str:
-    """The cells of a row as one string to search: lower case, one line for each column."""
+    """Return the cells of a row as one string to search: in lower case, with one line for each column."""
     return "\n".join(cells).lower()
 
 
-def _term(word: re.Match[str], columns: Sequence[str], properties: Collection[str], *, fuzzy: bool) -> _Term:
-    """One term; an incomplete term has no needle and no effect."""
+def _parse_term(word: re.Match[str], columns: Sequence[str], properties: Collection[str], *, fuzzy: bool) -> _Term:
+    """Convert one word of the query to a term. An incomplete term has an empty needle."""
     column = word["column"]
     quoted = word["quoted"]
     needle = word["bare"] if quoted is None else quoted
@@ -136,15 +141,20 @@ def _term(word: re.Match[str], columns: Sequence[str], properties: Collection[st
         needle = f"{column}:{needle}"
         column = None
         like_column = True
-    place = None if column is None else columns.index(column)
-    return _Term(needle, place, not word["not"], _pattern(needle, quoted=quoted is not None, fuzzy=fuzzy), like_column)
+    index = None if column is None else columns.index(column)
+    return _Term(
+        needle, index, not word["not"], _compile_pattern(needle, quoted=quoted is not None, fuzzy=fuzzy), like_column
+    )
 
 
-def _pattern(needle: str, *, quoted: bool, fuzzy: bool) -> re.Pattern[str] | None:
-    """The pattern for a term; None for plain text, which includes a term of only `?` and `*`."""
+def _compile_pattern(needle: str, *, quoted: bool, fuzzy: bool) -> re.Pattern[str] | None:
+    """Return the regular expression for a fuzzy or wildcard term, or None to search for plain text.
+
+    A term of only `?` and `*` counts as plain text.
+    """
     if fuzzy and needle:
         return re.compile("[^\n]*?".join(map(re.escape, needle)))
     if quoted or not needle.strip("*?") or not set("*?") & set(needle):
         return None
-    like = re.escape(needle).replace(r"\*", "[^\n]*").replace(r"\?", "[^\n]")
-    return re.compile(f"^{like}$", re.MULTILINE)
+    expression = re.escape(needle).replace(r"\*", "[^\n]*").replace(r"\?", "[^\n]")
+    return re.compile(f"^{expression}$", re.MULTILINE)

@@ -1,4 +1,8 @@
-"""Scales: words that scripts read, each with its sign, its level for monitoring and its exit code."""
+"""The base class of the enumerations that rate results, such as severities and verdicts.
+
+Each member of such a *scale* is the word that scripts read in JSON. It also carries its mark (the symbol in tables),
+its Nagios state and its exit code, so that all outputs rate a result alike.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,10 @@ class Level(IntEnum):
 
 
 class Scale(StrEnum):
-    """An enumeration whose members are declared as word, mark, level and exit code; the last two are OK by default."""
+    """An enumeration whose members are declared as `word, mark, Nagios state, exit code`.
+
+    The last two are OK by default.
+    """
 
     mark: Mark
     level: Level
@@ -44,7 +51,10 @@ class Scale(StrEnum):
 
 
 class OpenScale(Scale):
-    """A scale that keeps the words of a newer service or a newer hsmctl. They count as unknown, never as good."""
+    """A scale that also accepts unknown words, which a newer AWS service or hsmctl may have written.
+
+    Such a word keeps its text and is rated as unknown, never as good.
+    """
 
     @classmethod
     def _missing_(cls, value: object) -> Self | None:

@@ -1,7 +1,10 @@
-"""Secrets and their sources.
+"""Holds passwords and PINs safely, and reads them from a prompt, file, descriptor, keyring or command.
 
-A `Secret` is never printed, logged or pickled, and is compared in constant time. Settings contain only its `Source`;
-`read_secret` reads the value when it is needed.
+A `Secret` is never printed, logged or pickled, and is compared in constant time. The settings contain only its
+`Source`, which says where it is kept, and `read_secret` reads the value when it is needed. Sources in Secrets Manager
+and Parameter Store are described here but read by `aws/secrets.py`.
+
+A stored value that looks like a mistake is refused, because an HSM locks a user after a few failed logins.
 """
 
 from __future__ import annotations
@@ -24,14 +27,16 @@ from hsmctl.base.text_file import decoded, read_limited
 from hsmctl.base.text_format import shell_word
 from hsmctl.base.time_limit import SILENCE_SECONDS, more_time, patience
 
-_SHOWN = "•••"
-_ENCRYPTED = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windows"})
+_MASK = "•••"
+_ENCRYPTING_BACKENDS = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windows"})
 """The modules of `keyring.backends` that encrypt passwords."""
 SOURCE_FORMS = "secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER, 'command:PROGRAM ARGS', fd:N or prompt"
-"""The sources as they are typed."""
+"""The ways to write a source on the command line, for hints."""
 EXACT_PREFIX = "exact-command:"
+"""Marks a command source whose output is used even if it looks like a mistake."""
 _SET_SOURCE = "set the source to"
 EXACT_COMMAND = f"if it is correct as it is, {_SET_SOURCE} '{EXACT_PREFIX}PROGRAM ARGS'"
+"""The hint for an operator whose correct password was refused because it looks like a mistake."""
 
 
 @final
@@ -61,7 +66,7 @@ class Secret:
         return hmac.digest(key, self._value.encode(), "sha256").hex()
 
     def __repr__(self) -> str:
-        return f"Secret({_SHOWN})"
+        return f"Secret({_MASK})"
 
     __str__ = __repr__
 
@@ -87,20 +92,20 @@ class PromptKind(StrEnum):
     CURRENT_PASSWORD = "current password"  # noqa: S105
     NEW_PASSWORD = "new password"  # noqa: S105
     PASSPHRASE = "passphrase"  # noqa: S105
-    """That of a key file."""
+    """The passphrase of a key file."""
     MFA_CODE = "MFA code"
-    """That of a device, with which a profile of AWS assumes its role."""
+    """The code of the MFA device with which an AWS profile assumes its role."""
 
 
 class Prompt(str):
-    """The text of a question for a secret, which knows what it asks for."""
+    """The text of a prompt for a secret, with fields that say what it asks for."""
 
     __slots__ = ("again", "cluster", "kind", "owner")
     kind: PromptKind
     owner: str
-    """The user, the file or the MFA device."""
+    """The user, file or MFA device to which the secret belongs."""
     again: bool
-    """Whether it asks for the same a second time, against typing errors."""
+    """Whether this is the second prompt for the same secret, which catches typing errors."""
     cluster: str
     """The cluster that the text names, if any."""
 
@@ -115,31 +120,30 @@ class Prompt(str):
         return prompt
 
     def repeated(self) -> Prompt:
-        """Return the question that asks for the same again."""
+        """Return the prompt that asks for the same secret a second time."""
         return Prompt(self.kind, self.owner, again=True, cluster=self.cluster)
 
 
 class SecretCache:
-    """Keeps entered secrets by source, so that the user is not asked twice; `forget` drops them."""
+    """Remembers secrets by source and prompt, so that the operator is not asked twice."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[Source, str], Secret] = {}
         self._descriptor_lock = threading.Lock()
 
     def of(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
-        """Return the secret from its source; the prompt names the user, so that two users never share a secret.
+        """Return the cached secret, or read it from its source.
 
-        A stored secret is read again after it was refused. The PIN breaker sees to it that the same is not tried twice.
-
-        Raises:
-            HsmctlError: as `read_secret`.
+        The prompt is part of the cache key and names the user, so two users never share a secret. A stored secret is
+        read again after a login has refused it; the PIN breaker (`token/io/pin_breaker.py`) prevents a second login
+        with the same value. Raises the errors of `read_secret`.
         """
         # A descriptor is empty after the first read, whichever cluster, token or thread that was for.
         is_descriptor = source.kind is SourceKind.FD
         key = (source, "" if is_descriptor else prompt)
         with self._descriptor_lock if is_descriptor else nullcontext():
-            known = self._known.get(key)
-            if known is None or (known.was_refused and source.kind not in _READ_ONCE):
+            cached = self._known.get(key)
+            if cached is None or (cached.was_refused and source.kind not in _READ_ONCE):
                 secret = read_secret(source, lambda: ask(prompt), name=str(prompt))
                 if source.kind is not SourceKind.PROMPT:
                     secret.source = source
@@ -147,7 +151,7 @@ class SecretCache:
             return self._known[key]
 
     def move(self, old: Source, new: Source) -> None:
-        """Keep the secrets of one source as those of another."""
+        """File the cached secrets of the source `old` under the source `new`."""
         for source, prompt in tuple(self._known):
             if source == old:
                 self._known[new, prompt] = self._known.pop((old, prompt))
@@ -159,16 +163,19 @@ class SecretCache:
         return cache
 
     def forget_refused(self) -> bool:
-        """Drop the typed secrets that were refused, so that they are asked for again; returns whether there was one."""
+        """Drop the typed secrets that a login refused, so that they are asked for again.
+
+        Returns whether there were any.
+        """
         typed = [secret for (source, _), secret in tuple(self._known.items()) if source.kind is SourceKind.PROMPT]
         refused = [secret for secret in typed if secret.was_refused]
         self.discard(refused)
         return bool(refused)
 
     def discard(self, secrets: Collection[Secret]) -> None:
-        """Drop these very secrets; an equal one of another user stays."""
-        for key, known in tuple(self._known.items()):
-            if any(known is secret for secret in secrets):
+        """Drop exactly these `Secret` objects. An equal secret of another user stays."""
+        for key, cached in tuple(self._known.items()):
+            if any(cached is secret for secret in secrets):
                 self._known.pop(key, None)
 
     def forget(self) -> None:
@@ -198,10 +205,11 @@ class SourceKind(StrEnum):
 
 _IN_AWS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER)
 _READ_ONCE = (SourceKind.PROMPT, SourceKind.FD)
+"""The sources that are not read again automatically after a refused login."""
 PENDING_SUFFIX = ".pending"
 """Appended to the name of a parameter or file for a new password that is not set on the HSMs yet."""
 REPLACED_SUFFIX = ".replaced-"
-"""Appended with the time for the copy of a password that was replaced."""
+"""Appended to the name, followed by the time, for the copy of a password that was replaced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,28 +218,29 @@ class Source:
 
     kind: SourceKind
     where: tuple[str, ...] = ()
-    """Path, number of the descriptor, keyring service and user, command with its arguments, or name or ARN in AWS."""
+    """The location, depending on `kind`: a path, a descriptor's number, a keyring's service and user, a command with
+    its arguments, or a name or ARN in AWS."""
     exact: bool = field(default=False, repr=False)
     """Whether what a command prints is used even if it looks like a mistake."""
 
     @property
     def is_writable(self) -> bool:
-        """Return whether it is of a kind in which a password can be saved."""
+        """Whether a password can be saved in this kind of source."""
         return self.kind not in (SourceKind.PROMPT, SourceKind.FD, SourceKind.COMMAND)
 
     @property
     def in_aws(self) -> bool:
-        """Return whether it is a secret or a parameter."""
+        """Whether the source is in Secrets Manager or Parameter Store."""
         return self.kind in _IN_AWS
 
     @property
     def aws_name(self) -> str:
-        """Return the name or ARN of a secret or parameter."""
+        """The name or ARN of a source in AWS, without any `#FIELD`."""
         return self.where[0].partition("#")[0]
 
     @property
     def json_field(self) -> str:
-        """Return the field with the password, if a secret or parameter is named as `NAME#FIELD`; else empty."""
+        """The JSON field that holds the password, for a source in AWS named `NAME#FIELD`; else empty."""
         return self.where[0].partition("#")[2]
 
 
@@ -250,21 +259,22 @@ def redact(text: str) -> str:
     """
     for secret in tuple(_LIVE.values()):
         if len(secret.reveal()) >= 4:
-            text = text.replace(secret.reveal(), _SHOWN)
+            text = text.replace(secret.reveal(), _MASK)
     return text
 
 
 def read_secret(
     source: Source, ask: Callable[[], Secret], *, seconds: float = SILENCE_SECONDS, name: str = "secret"
 ) -> Secret:
-    """Read a secret from its source; `ask` prompts the user or asks AWS, `seconds` is how long a command may be silent.
+    """Read a secret from its source.
 
-    `name` is what errors call the secret.
+    Raises Denied if other users can read the file, the keyring does not encrypt passwords or the command fails;
+    UsageError if the source contains no secret; and Unreachable if the command does not end in time.
 
-    Raises:
-        Denied: other users can read the file, or the keyring does not encrypt passwords.
-        UsageError: the source contains no secret.
-        Unreachable: the command did not end in time.
+    Args:
+        ask: Supplies the secret of a source that this module cannot read: it prompts the operator or asks AWS.
+        seconds: How long a command may take, unless --timeout is longer.
+        name: What errors call the secret.
     """
     match source.kind:
         case SourceKind.PROMPT | SourceKind.SECRETS_MANAGER | SourceKind.PARAMETER:
@@ -346,13 +356,14 @@ def _check_private(path: Path, descriptor: int) -> None:
     else:
         return
     if os.fstatvfs(descriptor).f_flag & os.ST_RDONLY:
-        raise Denied(str(path), f"{why}, and it is mounted read-only", _read_with_cat(path))
+        raise Denied(str(path), f"{why}, and it is mounted read-only", _cat_hint(path))
     if not status.st_mode & stat.S_IWUSR:
-        raise Denied(str(path), why, f"{fix}; if it is a mounted secret, {_read_with_cat(path)}")
+        raise Denied(str(path), why, f"{fix}; if it is a mounted secret, {_cat_hint(path)}")
     raise Denied(str(path), why, fix)
 
 
-def _read_with_cat(path: Path) -> str:
+def _cat_hint(path: Path) -> str:
+    """Return the hint to read a file through `cat`, which skips the check of its owner and mode."""
     cat = f"cat {shell_word(path)}"
     return f"{_SET_SOURCE} {shell_word(f'command:{cat}')}, or write <({cat}) in an option"
 
@@ -384,21 +395,25 @@ def keyring_password(service: str, user: str) -> Secret | None:
     import keyring
     from keyring.errors import KeyringError
 
-    chosen = keyring.get_keyring()
-    encrypted = [backend for backend in getattr(chosen, "backends", [chosen]) if _is_encrypted(backend)]
+    default_keyring = keyring.get_keyring()
+    encrypted = [
+        backend for backend in getattr(default_keyring, "backends", [default_keyring]) if _is_encrypted(backend)
+    ]
     if not encrypted:
-        raise Denied("keyring", f"{chosen.name} does not encrypt passwords", "use Secret Service, KWallet or a file")
+        raise Denied(
+            "keyring", f"{default_keyring.name} does not encrypt passwords", "use Secret Service, KWallet or a file"
+        )
     try:
-        found = [value for backend in encrypted if (value := backend.get_password(service, user))]
+        passwords = [value for backend in encrypted if (value := backend.get_password(service, user))]
     except KeyringError as error:
         raise Denied("keyring", str(error), "unlock the keyring") from error
-    if not found:
+    if not passwords:
         return None
-    return _validate_secret(found[0], f"keyring {service}/{user}", EXACT_COMMAND)
+    return _validate_secret(passwords[0], f"keyring {service}/{user}", EXACT_COMMAND)
 
 
 def _is_encrypted(backend: object) -> bool:
-    return type(backend).__module__.removeprefix("keyring.backends.").split(".")[0] in _ENCRYPTED
+    return type(backend).__module__.removeprefix("keyring.backends.").split(".")[0] in _ENCRYPTING_BACKENDS
 
 
 def _from_command(source: Source, seconds: float) -> Secret:
@@ -420,36 +435,39 @@ def _from_command(source: Source, seconds: float) -> Secret:
         raise Denied(words[0], f"failed with exit code {run.returncode}", "run the command yourself to see why")
     line = decoded(run.stdout, words[0]).partition("\n")[0]
     if source.exact:
-        return _secret(line, words[0])
+        return _nonempty_secret(line, words[0])
     what = f"the output of {words[0]}"
     # `cat FILE` is the documented way to use a file's characters as they are.
     if words[0] == "cat" and not looks_like_json(line):
-        return _secret(line, what)
+        return _nonempty_secret(line, what)
     return _validate_secret(line, what, EXACT_COMMAND)
 
 
 def _from_text(raw: bytes, what: str) -> Secret:
     """Return the secret in a text file: one line, without a byte-order mark and line ends."""
     source = f"{EXACT_PREFIX}cat {shell_word(what)}"
-    exact = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
-    return _validate_secret(decoded(raw, what).rstrip("\n"), what, exact)
+    if_correct = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
+    return _validate_secret(decoded(raw, what).rstrip("\n"), what, if_correct)
 
 
 def _validate_secret(value: str, what: str, if_correct: str) -> Secret:
-    """Return the secret that is stored alone; `if_correct` says how to use an unusual one.
+    """Return a stored value as a `Secret`, or raise UsageError if it looks like a mistake.
 
-    Raises:
-        UsageError: it looks like a mistake; a wrong PIN would cost the user one of a few attempts.
+    A wrong PIN would use up one of the user's few login attempts.
+
+    Args:
+        what: Names the source in the error.
+        if_correct: The hint on how to use an unusual value anyway.
     """
     if looks_like_json(value):
         fix = f"store the secret alone, or use a command that prints it, such as jq -r .password; {if_correct}"
         raise UsageError(what, "it looks like JSON, so it was not used", fix)
     if flaw := stray_characters(value):
         raise UsageError(what, f"{flaw}, so it was not used", f"correct it; {if_correct}")
-    return _secret(value, what)
+    return _nonempty_secret(value, what)
 
 
-def _secret(value: str, what: str) -> Secret:
+def _nonempty_secret(value: str, what: str) -> Secret:
     if not value:
         raise UsageError(what, "empty", "store the secret there")
     return Secret(value)

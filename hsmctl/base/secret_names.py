@@ -1,4 +1,7 @@
-"""The names and ARNs of secrets in Secrets Manager and of parameters in Parameter Store."""
+"""Knows the syntax of names and ARNs in Secrets Manager and Parameter Store, without calling AWS.
+
+It lets `config check` and the code that reads passwords explain a malformed name before any request is sent.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ _THROUGH_PARAMETER_STORE = "/aws/reference/secretsmanager/"
 
 
 def name_problem(source: Source) -> str:
-    """Why AWS cannot read a secret or parameter of this name; empty if it can."""
+    """Return why the name of a source in AWS is invalid, or an empty string if it is valid."""
     name = source.aws_name.replace("{cluster}", "cluster")
     if source.kind is SourceKind.SECRETS_MANAGER:
         if _SECRET.fullmatch(name):
@@ -30,6 +33,6 @@ def name_problem(source: Source) -> str:
 
 
 def without_version(parameter: str) -> str:
-    """The name or ARN of a parameter without the version or label that may follow it."""
+    """Return a parameter's name or ARN without the version or label that may follow it."""
     parts = 6 if parameter.startswith("arn:") else 1
     return ":".join(parameter.split(":")[:parts])

@@ -1,4 +1,7 @@
-"""Where SoftHSM's PKCS#11 library is. scripts/setup asks too, before any package is installed."""
+"""Finds SoftHSM's PKCS#11 library, in which the lab's emulated HSMs keep their keys.
+
+`scripts/setup` uses this module before any package is installed, so it must need only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _FOLDERS = (
 
 
 def find_softhsm(environ: Mapping[str, str]) -> Path | None:
-    """The file that HSMCTL_SOFTHSM names, or without that variable the library in a usual folder."""
+    """Return the file that HSMCTL_SOFTHSM names, or without it the library in a usual folder; else None."""
     if named := environ.get("HSMCTL_SOFTHSM"):
         paths = [Path(named)]
     else:
@@ -29,7 +32,7 @@ def find_softhsm(environ: Mapping[str, str]) -> Path | None:
 
 
 def explain_missing_softhsm(environ: Mapping[str, str]) -> tuple[str, str]:
-    """Why the library was not found, and the fix."""
+    """Return why the library was not found, and the fix."""
     if named := environ.get("HSMCTL_SOFTHSM"):
         return f"HSMCTL_SOFTHSM names {named}, which is not a file", "correct HSMCTL_SOFTHSM, or unset it"
     why = "libsofthsm2.so is not in a usual folder, and HSMCTL_SOFTHSM does not name its path"

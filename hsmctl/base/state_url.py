@@ -1,4 +1,7 @@
-"""The address of a team's shared state: `s3://BUCKET/PREFIX`."""
+"""Parses `s3://BUCKET/PREFIX`, the address at which a team shares its journal, locks, holds and checks.
+
+It comes from the context's setting `state` or from HSMCTL_SHARED_STATE.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +26,9 @@ class StateUrl(NamedTuple):
 
 
 def state_url(text: str, what: str) -> StateUrl:
-    """Parse an address; extra slashes do not make it another one. `what` names the setting in errors.
+    """Parse an S3 address, ignoring extra slashes. `what` names the setting in errors.
 
-    Raises:
-        UsageError: it is not the address of a folder in S3.
+    Raises UsageError if it is not the address of a folder in S3.
     """
     if not text.startswith("s3://"):
         raise UsageError(what, "not an S3 address", _EXAMPLE)

@@ -1,4 +1,8 @@
-"""Tells from its folder whether a lab is stopped; no program is run and no request is made."""
+"""Detects that the lab, hsmctl's local emulation of AWS and HSMs, exists but is not running.
+
+A command can then suggest `lab up` instead of reporting a connection error. Only the lab's folder and /proc are read:
+the lab's supervisor process records its process id in that folder.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from hsmctl.base.errors import Unreachable
 
 
 def is_stopped(folder: Path) -> bool:
-    """Whether the folder has a lab whose supervisor has ended."""
+    """Return whether the folder has a lab whose supervisor process has ended."""
     try:
         supervisor = json.loads((folder / "supervisor.json").read_text())
     except OSError:

@@ -1,6 +1,8 @@
-"""Keeps the commands of stored texts, so that they get the context of whoever reads them.
+"""Stores and restores the suggested commands within the texts of a JSON record, such as a saved finding.
 
-Every text is stored as a string. The record's field `advice` lists the parts of those that hold commands.
+In memory, a text with commands is an `Advice` (see `command.py`), which gets the --context and --region of the current
+run when it is printed. JSON keeps only the string. So the record gets an extra field `advice` with the parts of each
+such text, from which the reader rebuilds the commands for its own context.
 """
 
 from __future__ import annotations
@@ -28,39 +30,48 @@ from hsmctl.base.command import (
 _FIELD = "advice"
 _BLANKS = ("FILE", "KEY", "NAME", "NUMBER", "REASON", "TEXT")
 _LINE = re.compile(r"""hsmctl [a-z]+ (?:'[^']*'|"'"|[\w@%+=:./ -])+""")
-"""A noun and words as `shlex.quote` writes them; a sentence has other punctuation."""
+"""Matches a command line of hsmctl as `shlex.quote` writes it. A sentence has other punctuation, and does not match."""
 _CHOICE = re.compile(" or (?=hsmctl [^']*$)")
+"""Matches the ` or ` between two alternative commands."""
 
 
 def store_advice(record: Mapping[str, object]) -> dict[str, object]:
-    """The record of JSON values, with the parts of its texts that hold commands."""
-    texts = dict.fromkeys(_advice_in(record))
+    """Return a copy of the record with the field `advice` added, if any of its texts holds a command."""
+    texts = dict.fromkeys(_find_advice(record))
     if not texts:
         return dict(record)
-    return {**record, _FIELD: [list(map(_stored_part, parts_of(text))) for text in texts]}
+    return {**record, _FIELD: [list(map(_encode_part, parts_of(text))) for text in texts]}
 
 
 def restore_advice(record: Mapping[str, Any], cluster: str | None = None) -> Mapping[str, Any]:
-    """The record with texts that know their commands again. Parts count only for the text that they spell."""
+    """Return the record with its commands rebuilt from the field `advice`.
+
+    Stored parts replace only a string that they spell exactly. If the field is missing or damaged, the record is
+    returned unchanged.
+
+    Args:
+        cluster: The cluster for the commands that were stored without one (`SAME_CLUSTER`).
+    """
     try:
-        texts = [joined("", map(_read_part, parts)) for parts in record[_FIELD]]
+        texts = [joined("", map(_decode_part, parts)) for parts in record[_FIELD]]
     except (AttributeError, KeyError, TypeError, ValueError):
         return record
     advice_by_text: dict[str, str] = {text: for_cluster(text, cluster) for text in texts if isinstance(text, Advice)}
     return {name: _with_advice(value, advice_by_text) for name, value in record.items() if name != _FIELD}
 
 
-def _advice_in(value: object) -> Iterator[Advice]:
+def _find_advice(value: object) -> Iterator[Advice]:
     if isinstance(value, Advice):
         yield value
     elif isinstance(value, dict):
-        yield from _advice_in(list(value.values()))
+        yield from _find_advice(list(value.values()))
     elif isinstance(value, list):
         for element in value:
-            yield from _advice_in(element)
+            yield from _find_advice(element)
 
 
 def _with_advice(value: object, advice_by_text: Mapping[str, str]) -> object:
+    """Return a JSON value in which each string that is a key of `advice_by_text` is replaced."""
     if isinstance(value, str):
         return advice_by_text.get(value, value)
     if isinstance(value, dict):
@@ -70,14 +81,14 @@ def _with_advice(value: object, advice_by_text: Mapping[str, str]) -> object:
     return value
 
 
-def _stored_part(part: OptionValue | None) -> object:
+def _encode_part(part: OptionValue | None) -> object:
     match part:
         case Command():
             return {
                 "verb": part.verb,
-                "arguments": _stored_part(part.arguments),
-                "cluster": _stored_part(part.cluster),
-                "options": [[option, _stored_part(value)] for option, value in part.options.items()],
+                "arguments": _encode_part(part.arguments),
+                "cluster": _encode_part(part.cluster),
+                "options": [[option, _encode_part(value)] for option, value in part.options.items()],
             }
         case AwsCommand():
             return {"aws": part.call, "region": part.region, "account": part.other_account}
@@ -86,14 +97,16 @@ def _stored_part(part: OptionValue | None) -> object:
         case Blank():
             return {"blank": part}
         case tuple():
-            return list(map(_stored_part, part))
+            return list(map(_encode_part, part))
     return part
 
 
-def _read_part(stored: Any) -> Any:  # noqa: ANN401 - JSON
+def _decode_part(stored: Any) -> Any:  # noqa: ANN401 - JSON
     match stored:
         case {"verb": verb, "arguments": arguments, "cluster": cluster, "options": options}:
-            return Command(verb, *_read_part(arguments), cluster=_read_part(cluster), options=dict(_read_part(options)))
+            return Command(
+                verb, *_decode_part(arguments), cluster=_decode_part(cluster), options=dict(_decode_part(options))
+            )
         case {"aws": call, "region": region, "account": account}:
             return AwsCommand(call, region=region, other_account=account)
         case {"text": text, "in_window": str(in_window)}:
@@ -101,18 +114,21 @@ def _read_part(stored: Any) -> Any:  # noqa: ANN401 - JSON
         case {"blank": word}:
             return Blank(word)
         case list():
-            return tuple(map(_read_part, stored))
+            return tuple(map(_decode_part, stored))
     return stored
 
 
 def stored_commands(stored: str) -> str:
-    """A command, or choice of commands, that was stored without its parts; any other text stays as it is."""
+    """Parse a command, or commands joined by `or`, that was stored as a plain string without parts.
+
+    Any other text is returned unchanged.
+    """
     if isinstance(stored, Advice) or not _LINE.fullmatch(stored):
         return stored
-    return joined(" or ", map(_command, _CHOICE.split(stored)))
+    return joined(" or ", map(_parse_command, _CHOICE.split(stored)))
 
 
-def _command(line: str) -> Command:
+def _parse_command(line: str) -> Command:
     words = [Blank(word) if word in _BLANKS else word for word in shlex.split(line)[1:]]
     verb_length = 3 if words[:2] == ["sync", "hold"] else 2
     verb = " ".join(words[:verb_length])

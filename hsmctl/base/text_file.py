@@ -14,51 +14,46 @@ from typing import BinaryIO
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import exact_size
 
-_MARKS = (
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-"""Byte-order marks; that of UTF-32 comes first, because it begins with that of UTF-16."""
+"""The encoding of each byte-order mark. UTF-32 comes first, because its mark begins with that of UTF-16."""
 _LOOKALIKES = frozenset("\u2018\u2019\u201c\u201d\u201e\u2013\u2014\u2212\u2026")
 """Quotes, dashes and dots that word processors put in place of typed ones."""
 
 
 MIB = 1024 * 1024
 LARGEST = MIB
-"""Limit of files that people write, such as configurations, certificates and scenarios."""
+"""The size limit of files that people write, such as configurations, certificates and scenarios."""
 LARGEST_DOCUMENT = 64 * MIB
-"""Limit of files that hsmctl writes for later, such as snapshots and baselines."""
+"""The size limit of files that hsmctl writes and reads back, such as snapshots and baselines."""
 
 
 def read_text(path: Path, largest: int = LARGEST) -> str:
-    """The text of a file, as `decoded` returns it.
+    """Return the text of a file, decoded by `decode_text`.
 
-    Raises:
-        OSError: the file cannot be read.
-        UsageError: it is larger than the limit, or its encoding is not UTF-8 or UTF-16.
+    Raises OSError if it cannot be read, and UsageError if it exceeds `largest` bytes or is not UTF-8 or UTF-16.
     """
     return decoded(read_bytes(path, largest), str(path))
 
 
 def read_bytes(path: Path, largest: int = LARGEST) -> bytes:
-    """The content of a file, pipe or device.
+    """Return the content of a file, pipe or device.
 
-    Raises:
-        OSError: it cannot be read.
-        UsageError: it is larger than the limit.
+    Raises OSError if it cannot be read, and UsageError if it exceeds `largest` bytes.
     """
     with path.open("rb") as stream:
         return read_limited(stream, str(path), largest)
 
 
 def read_limited(stream: BinaryIO, name: str, largest: int = LARGEST) -> bytes:
-    """Everything in the stream.
+    """Read a stream to its end. `name` is what the error calls it.
 
-    Raises:
-        UsageError: it is more than the limit; the rest is not read.
+    Raises UsageError, without reading the rest, if it exceeds `largest` bytes.
     """
     data = stream.read(largest + 1)
     if len(data) > largest:
@@ -67,12 +62,13 @@ def read_limited(stream: BinaryIO, name: str, largest: int = LARGEST) -> bytes:
 
 
 def decoded(data: bytes, name: str, *, strict: bool = True) -> str:
-    r"""The text of a file, without its byte-order mark and with `\n` at the end of each line.
+    """Decode a file's content, drop its byte-order mark, and convert all line ends to newlines.
 
-    Without `strict`, bytes of another encoding are replaced: in logs and around certificates they do not matter.
+    Raises UsageError if the encoding is not UTF-8 or UTF-16.
 
-    Raises:
-        UsageError: the encoding is not UTF-8 or UTF-16.
+    Args:
+        name: What the error calls the file.
+        strict: If false, undecodable bytes are replaced instead. They do not matter in logs or around certificates.
     """
     mark, encoding = encoding_of(data)
     data = data[len(mark) :]
@@ -86,14 +82,17 @@ def decoded(data: bytes, name: str, *, strict: bool = True) -> str:
 
 
 def encoding_of(data: bytes) -> tuple[bytes, str]:
-    """The byte-order mark of a text, which can be empty, and its encoding."""
-    return next(((mark, known) for mark, known in _MARKS if data.startswith(mark)), (b"", _guessed(data)))
+    """Return the byte-order mark of a text, which can be empty, and its encoding."""
+    return next(
+        ((mark, encoding) for mark, encoding in _BYTE_ORDER_MARKS if data.startswith(mark)),
+        (b"", _guess_encoding(data)),
+    )
 
 
 def lookalike(text: str) -> str:
-    """The first character that looks like another one or like nothing, such as a no-break space; empty if none does.
+    """Name the first character that is invisible or looks like another, such as a no-break space.
 
-    Explains why a line that looks right cannot be parsed.
+    Returns an empty string if there is none. Errors use it to explain why a line that looks right cannot be parsed.
     """
     for char in filter(lambda char: not char.isascii(), text):
         blank = unicodedata.category(char) in ("Cc", "Cf", "Zs", "Zl", "Zp")
@@ -102,8 +101,8 @@ def lookalike(text: str) -> str:
     return ""
 
 
-def _guessed(data: bytes) -> str:
-    """The encoding of a file without a byte-order mark: every second byte of English text in UTF-16 is zero."""
+def _guess_encoding(data: bytes) -> str:
+    """Guess the encoding of a file without a byte-order mark. In UTF-16, every second byte of ASCII is zero."""
     if len(data) >= 2 and not data[0] and data[1]:
         return "utf-16-be"
     return "utf-16-le" if len(data) >= 2 and data[0] and not data[1] else "utf-8"

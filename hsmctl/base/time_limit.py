@@ -1,8 +1,8 @@
-"""How long hsmctl waits. Commands, guards, the exporter and the terminal UI all ask here.
+"""Decides how long hsmctl waits, so that no service needs a timeout of its own.
 
-Without --timeout, work goes on while answers arrive. The code that talks to AWS, a host or an HSM gives up after a
-silence (`patience`), and everything above it only waits for the overall limit (`seconds_left`, `end_of_limit`).
-With --timeout, that is the limit of both. So a service needs no number of seconds of its own.
+There are two kinds of limit. Code that talks to AWS, a host or an HSM gives up when that peer has been silent for a
+while (`answer_timeout`). All code above it waits only for the command's overall limit (`seconds_left`, `end_of_limit`),
+so work goes on while answers arrive. With --timeout, that value is the limit of both.
 
 The limit in force belongs to the running command, and `FanOut` hands it on to its threads.
 """
@@ -23,13 +23,14 @@ from hsmctl.base.progress import Activity, current_activity
 SILENCE_SECONDS = 30.0
 """An endpoint or a host that says nothing for so long counts as dead."""
 LONG_SILENCE_SECONDS = 150.0
-"""For a program that has started and is working. The key availability check alone is silent for 87 s."""
+"""The silence allowed to a program that has started and is working. Client SDK 5's key availability check alone is
+silent for 87 s."""
 DEAD_FOR_SECONDS = 10.0
-"""After a silence, the next steps of a command get the same error at once instead of each waiting again."""
+"""For this long after a peer has timed out, further calls get the same error at once instead of waiting again."""
 OVERALL_SECONDS = 3600.0
-"""Ends work that never stops answering, so that scheduled jobs cannot pile up."""
+"""The default overall limit. It ends work that never stops answering, so that scheduled jobs cannot pile up."""
 _SHORTEST_SUGGESTION = 120.0
-"""Long enough for the key availability check to answer."""
+"""The smallest --timeout that a hint suggests. It is long enough for the key availability check."""
 _MARGIN = 1.5
 """A suggested limit is so many times the estimated duration."""
 
@@ -41,7 +42,7 @@ class TimeLimit:
     typed: float | None = None
     """The seconds of --timeout; None without the option."""
     overall: float = OVERALL_SECONDS
-    """The seconds that count without the option."""
+    """The limit in seconds if --timeout was not given."""
     age: Callable[[], float] = lambda: 0.0
     """Returns the seconds since the command started. If it stays 0, each piece of work has the whole limit."""
     paused_seconds: float = 0.0
@@ -49,19 +50,19 @@ class TimeLimit:
 
     @property
     def seconds(self) -> float:
-        """Return the whole limit."""
+        """The whole limit: that of --timeout, or else the default."""
         if self.typed is None:
             return self.overall
         return self.typed
 
     @property
     def used(self) -> float:
-        """Return the seconds that count so far."""
+        """The seconds spent so far, without those at prompts."""
         return self.age() - self.paused_seconds
 
     @property
     def left(self) -> float:
-        """Return the seconds until the limit is reached."""
+        """The seconds until the limit is reached."""
         return max(0.0, self.seconds - self.used)
 
 
@@ -75,12 +76,12 @@ def current_limit() -> TimeLimit:
 
 @contextmanager
 def limited_by(limit: TimeLimit) -> Iterator[None]:
-    """Put a limit in force for the work in this context."""
-    before = _IN_FORCE.set(limit)
+    """Put a time limit in force for the `with` block."""
+    reset_token = _IN_FORCE.set(limit)
     try:
         yield
     finally:
-        _IN_FORCE.reset(before)
+        _IN_FORCE.reset(reset_token)
 
 
 def seconds_left() -> float:
@@ -97,9 +98,9 @@ def end_of_limit(clock: Clock) -> float:
 
 
 def patience(silence: float = SILENCE_SECONDS) -> float:
-    """Return how long to wait for one answer, or for a state: the `silence`, or what is left of a longer --timeout.
+    """Return how many seconds to wait for one answer or state: `silence`, or the rest of a longer --timeout.
 
-    A --timeout does not shorten it, so that there is time to clean up after the limit.
+    A --timeout never shortens it, so that there is time to clean up after the limit.
     """
     limit = current_limit()
     if limit.typed is None:
@@ -108,14 +109,17 @@ def patience(silence: float = SILENCE_SECONDS) -> float:
 
 
 def deadline_for_answer(deadline: float = math.inf, silence: float = SILENCE_SECONDS) -> float:
-    """Return when `patience` is over, or the `deadline` if that is earlier; both are times of `time.monotonic`."""
+    """Return the `time.monotonic` at which `answer_timeout` ends, or `deadline` if that is earlier."""
     return min(deadline, time.monotonic() + patience(silence))
 
 
 def deadline_for_extras(clock: Clock, deadline: float | None = None) -> float:
-    """Return until when to wait for what a result can do without, such as audit logs; half of the time stays free.
+    """Return the monotonic time until which to wait for optional data, such as audit logs.
 
-    `deadline` is the monotonic time at which the result is due, by default the end of the limit.
+    At least half of the remaining time is kept for the rest of the work.
+
+    Args:
+        deadline: The monotonic time at which the whole result is due; by default the end of the limit.
     """
     now = clock.monotonic()
     seconds = seconds_left() if deadline is None else deadline - now
@@ -123,13 +127,13 @@ def deadline_for_extras(clock: Clock, deadline: float | None = None) -> float:
 
 
 def timed_out(what: str, *, silence: float | None = None, fix: str = "", activity: Activity | None = None) -> TimedOut:
-    """Return the error of a wait that ran out: what was waited for, how far the work got, and a larger limit.
+    """Return a timeout error that says what was awaited and how far the work got, and suggests --timeout.
 
     Args:
-        what: the subject of the error, such as `no answer from app1`.
-        silence: what was given to `patience`, if the wait was for one answer.
-        fix: what to do if the other side is dead rather than slow. With it, `what` must name that side.
-        activity: the work that was waited for, if it ran on another thread.
+        what: The start of the message, such as `no answer from app1`.
+        silence: The seconds that were given to `answer_timeout`, if the wait was for one answer.
+        fix: What to do if the peer is dead rather than slow. With it, `what` must name that peer.
+        activity: The progress record of the awaited work, if that ran on another thread.
     """
     activity = activity or current_activity()
     why = "timed out"

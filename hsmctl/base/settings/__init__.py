@@ -1,6 +1,8 @@
-"""The settings as frozen values; a context contains everything about one environment.
+"""The settings of hsmctl, as frozen dataclasses.
 
-`loader` finds and reads them.
+As in kubectl, a *context* is a named set of everything needed for one environment: AWS profile and region, clusters,
+users, tokens and client hosts. The *lab* is hsmctl's local emulation of AWS and HSMs, and has a context of its own.
+`loader.py` reads the configuration file into these classes, and `editor.py` changes it.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ EVERY_ACCOUNT = "*"
 
 
 class ContextKind(StrEnum):
-    """AWS or the lab: as `Context.kind`, whether a context is an ordinary one or the lab's own."""
+    """Whether a context, or the endpoint that answers it, is AWS or the lab."""
 
     AWS = "aws"
     LAB = "lab"
@@ -55,6 +57,7 @@ class Context:
     """Access key of the lab; credentials for AWS come from the credential chain of the AWS SDK."""
     secret_access_key: Source | None = None
     clusters: tuple[str, ...] = ()
+    """The ids of the clusters to which the context is limited; empty for no limit."""
     user: str = ""
     """The crypto user that reads and uses keys."""
     password: Source | None = None
@@ -72,19 +75,23 @@ class Context:
     hardware_roots: tuple[Path, ...] = ()
     """PEM files of the AWS root and the manufacturer root certificates, which verify the certificates of HSMs."""
     subnets: Mapping[str, str] = field(default_factory=dict)
+    """The subnet for new clusters in each Availability Zone."""
     tokens: tuple[TokenEntry, ...] = ()
     clients: tuple[ClientEntry, ...] = ()
     cluster: Mapping[str, ClusterEntry] = field(default_factory=dict)
-    """What single clusters have of their own, by id or Name tag; `Connection.context_of` applies it."""
+    """The sections that override settings for single clusters, by cluster id or Name tag. `Connection.context_of`
+    applies them."""
     count_only: bool = False
-    """Whether the section of a cluster accepts AWS's counts as its check while it has no client host."""
+    """Whether comparing AWS's key counts is enough as the sync check of a cluster that has no client host. Only a
+    cluster's section sets it."""
     min_hsms: int | None = None
     """The fewest HSMs that a cluster is meant to have. Like `min_azs`, only its own section can set it."""
     min_azs: int | None = None
     ssh_config: Path | None = None
     """SSH configuration to use instead of that of the user and the system."""
     deep_allow: tuple[str, ...] = ()
-    """Labels, with `*` and `?`, of the keys that a deep check may use; the lab allows all keys."""
+    """Label patterns, with `*` and `?`, of the keys that a deep sync check may use in test operations. The lab allows
+    all keys."""
     canary: bool = False
     """Whether `sync canary` may create and delete its own keys."""
     state: StateUrl | None = None
@@ -94,6 +101,7 @@ class Context:
     update_clients: bool = False
     """Whether commands that add or delete HSMs also update the client hosts."""
     protect: bool = False
+    """Whether changes are refused unless --break-glass gives a reason."""
     read_only: bool = False
     price_per_hour: Decimal | None = None
     """Price in USD per HSM and hour."""
@@ -102,20 +110,20 @@ class Context:
 
     @property
     def environment(self) -> ContextKind:
-        """Return what answers the context's requests, AWS or a lab; all output is marked with it."""
+        """What answers the context's requests, AWS or a lab. All output is marked with it."""
         if self.emulator:
             return ContextKind.LAB
         return self.kind
 
     @property
     def conveniences(self) -> Conveniences:
-        """Return the lab's conveniences for its own context; an ordinary one has none, whatever its endpoint is."""
+        """The timings and shortcuts in force. Only the lab's own context differs from AWS's values."""
         if self.kind is ContextKind.AWS:
             return ORDINARY
         conveniences = OF_THE_LAB
         if self.closed_groups:
             conveniences = replace(conveniences, joins_groups=False)
-        if self.workload:  # copies take time, and counts can be late
+        if self.workload:  # replication takes time, and key counts can be late
             conveniences = replace(
                 conveniences,
                 counts_span=ORDINARY.counts_span,
@@ -125,18 +133,25 @@ class Context:
         return conveniences
 
     def access_to(self, account: str) -> AccountEntry | None:
-        """Return how another account's network is read; None if the context does not say, or it is no account ID."""
+        """Return the profile or role for reading another account's network.
+
+        Returns None if the context names none, or if `account` is not an account ID.
+        """
         if not account.isdecimal():  # AWS names itself as the owner of some objects
             return None
         return self.accounts.get(account) or self.accounts.get(EVERY_ACCOUNT)
 
     @property
     def checked_users(self) -> tuple[str, ...]:
-        """Return the crypto users whose keys a sync check lists; the first is empty if `user` is not set."""
+        """The crypto users whose keys a sync check lists. The first is empty if `user` is not set."""
         return self.user, *self.crypto_users
 
     def password_source(self, user: str) -> Source | None:
-        """Return where changes find a user's password: under `passwords`, or as `password` if that is writable."""
+        """Return where a command that makes changes finds a user's password, or None.
+
+        That is the user's entry in `passwords`. For the context's own crypto user it may also be `password`, if a new
+        password can be saved there.
+        """
         name = user.lower()
         if name in self.passwords:
             return self.passwords[name]
@@ -166,7 +181,7 @@ class Settings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """The typed options that override other settings; None if not typed."""
+    """The command-line options that override other settings. An option that was not given is None."""
 
     context: str | None = None
     lab: bool = False
@@ -176,10 +191,10 @@ class Flags:
 
 
 def check_may_write(context: Context, break_glass: str = "") -> None:
-    """Refuse a change that the context does not allow; with the reason `break_glass`, a protected context allows it.
+    """Raise Denied if no context is selected, or the context is read-only or protected.
 
-    Raises:
-        Denied: no context is chosen, or the context is read-only or protected.
+    Args:
+        break_glass: The reason given with --break-glass, which allows a change in a protected context.
     """
     name = f"context {context.name}"
     if not context.name:

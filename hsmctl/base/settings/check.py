@@ -1,4 +1,8 @@
-"""Finds settings that are valid in form, but would make a later command fail."""
+"""Finds settings that are well-formed but would make a later command fail, such as a missing file.
+
+`config check` lists these problems, and `editor.py` refuses a change that introduces one. No request goes to AWS or an
+HSM. Each `_check_…` function yields the problems of one setting or section.
+"""
 
 from __future__ import annotations
 
@@ -33,39 +37,45 @@ class SettingProblem(NamedTuple):
     """One setting that would make a later command fail."""
 
     key: str
-    """Its name, such as `prod.region`, without `context.`."""
+    """The setting's dotted name, such as `prod.region`, without `context.`."""
     why: str
     fix: str = ""
     is_note: bool = False
-    """Whether it is as expected for now, and no command fails."""
+    """Whether it is only a note: a file is missing that a later command will create."""
     is_outside: bool = False
-    """Whether the value may be right, and a file, program or AWS profile must change."""
+    """Whether the cause may lie outside the configuration: in a file, a program or an AWS profile."""
 
 
 def problems(context: Context, environ: Mapping[str, str] = os.environ) -> Iterator[SettingProblem]:
-    """The problems of a context, found without a request to AWS or an HSM."""
-    yield from _aws(context, environ)
-    yield from _passwords_and_ca(context, creates_cluster=_creates_clusters(context))
+    """Yield the problems of all settings of a context."""
+    yield from _check_aws(context, environ)
+    yield from _check_passwords_and_ca(context, creates_cluster=_creates_clusters(context))
     if context.ssh_config:
-        yield from _file("ssh_config", context.ssh_config)
-    for place, root in enumerate(context.hardware_roots):
-        yield from _file(f"hardware_roots[{place}]", root)
+        yield from _check_file("ssh_config", context.ssh_config)
+    for index, root in enumerate(context.hardware_roots):
+        yield from _check_file(f"hardware_roots[{index}]", root)
     for key, entry in context.cluster.items():
-        yield from _cluster(key, entry, context)
+        yield from _check_cluster(key, entry, context)
     hosts = [client.name for client in context.clients]
-    for place, token in enumerate(context.tokens):
-        yield from (found._replace(key=f"tokens[{place}].{found.key}") for found in _token(token, hosts))
-    for place, client in enumerate(context.clients):
-        yield from (found._replace(key=f"clients[{place}].{found.key}") for found in _client(client))
+    for index, token in enumerate(context.tokens):
+        yield from (problem._replace(key=f"tokens[{index}].{problem.key}") for problem in _check_token(token, hosts))
+    for index, client in enumerate(context.clients):
+        yield from (problem._replace(key=f"clients[{index}].{problem.key}") for problem in _check_client(client))
 
 
 def _creates_clusters(context: Context) -> bool:
-    """Whether the context has a setting that only a new cluster needs."""
+    """Return whether the context has a setting that is only needed to create a cluster."""
     return bool(context.subnets or context.hardware_roots)
 
 
-def _passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: bool) -> Iterator[SettingProblem]:
-    """A name with `{cluster}` is not looked for: which clusters exist is not known here."""
+def _check_passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: bool) -> Iterator[SettingProblem]:
+    """Check the password sources and the CA file of a context or of a cluster's section.
+
+    A path with `{cluster}` is skipped, because the clusters are not known here.
+
+    Args:
+        creates_cluster: Whether `cluster up` may still create the files, so that a missing one is only a note.
+    """
     awaits_cluster = False
     if table.customer_ca and PLACEHOLDER not in str(table.customer_ca):
         awaits_cluster = creates_cluster and not os.path.lexists(table.customer_ca)
@@ -73,14 +83,14 @@ def _passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: bool) -
             why = f"there is no file {table.customer_ca} yet; cluster up saves the CA's certificate there"
             yield SettingProblem("customer_ca", why, is_note=True)
         else:
-            yield from _certificate("customer_ca", table.customer_ca)
+            yield from _check_certificate("customer_ca", table.customer_ca)
     sources = {"password": table.password, **{f"passwords.{user}": source for user, source in table.passwords.items()}}
     for key, source in sources.items():
         if awaits_cluster and source and _is_unwritten_file(source):
             why = f"there is no file {source.where[0]} yet; cluster up saves a new password there"
             yield SettingProblem(key, why, is_note=True)
         else:
-            yield from _source(key, source)
+            yield from _check_secret_source(key, source)
 
 
 def _is_unwritten_file(source: Source) -> bool:
@@ -90,7 +100,7 @@ def _is_unwritten_file(source: Source) -> bool:
     return path.parent.is_dir() and not os.path.lexists(path)
 
 
-def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[SettingProblem]:
+def _check_cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[SettingProblem]:
     table = f"cluster.{key}"
     if key.startswith(ID_PREFIX) and not _CLUSTER.fullmatch(key):
         yield SettingProblem(table, f"{key!r} is not a cluster ID", Command("cluster list", cluster=None))
@@ -101,25 +111,25 @@ def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[Settin
             config_set({"clusters": key}, add=True, context=context.name),
         )
     creates_cluster = _creates_clusters(context) and not key.startswith(ID_PREFIX)
-    for problem in _passwords_and_ca(entry, creates_cluster=creates_cluster):
+    for problem in _check_passwords_and_ca(entry, creates_cluster=creates_cluster):
         yield problem._replace(key=f"{table}.{problem.key}")
 
 
-def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
+def _check_aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
     if context.region is not None and not context.endpoint_url and not _REGION.fullmatch(context.region):
         yield SettingProblem("region", f"{context.region!r} is not an AWS region", "write it like eu-central-1")
     if context.profile is not None and context.kind is ContextKind.AWS:
-        yield from _profile(context.profile, environ)
+        yield from _check_profile(context.profile, environ)
     for account, entry in context.accounts.items():
         if entry.profile:
             key = f"accounts.{account}.profile"
-            yield from (problem._replace(key=key) for problem in _profile(entry.profile, environ))
+            yield from (problem._replace(key=key) for problem in _check_profile(entry.profile, environ))
     if context.endpoint_url and context.kind is ContextKind.AWS:
-        yield from _endpoint(context.endpoint_url, emulator=context.emulator)
-    for place, cluster_id in enumerate(context.clusters):
+        yield from _check_endpoint(context.endpoint_url, emulator=context.emulator)
+    for index, cluster_id in enumerate(context.clusters):
         if not _CLUSTER.fullmatch(cluster_id):
             yield SettingProblem(
-                f"clusters[{place}]", f"{cluster_id!r} is not a cluster ID", Command("cluster list", cluster=None)
+                f"clusters[{index}]", f"{cluster_id!r} is not a cluster ID", Command("cluster list", cluster=None)
             )
     for zone, subnet in context.subnets.items():
         if context.region and not zone.startswith(context.region):
@@ -128,7 +138,7 @@ def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProble
             yield SettingProblem(f"subnets.{zone}", f"{subnet!r} is not a subnet ID", "write it like subnet-0a1b2c3d")
 
 
-def _endpoint(url: str, *, emulator: bool) -> Iterator[SettingProblem]:
+def _check_endpoint(url: str, *, emulator: bool) -> Iterator[SettingProblem]:
     try:
         is_local = is_loopback(url)
     except UsageError as error:
@@ -140,19 +150,19 @@ def _endpoint(url: str, *, emulator: bool) -> Iterator[SettingProblem]:
         yield SettingProblem("endpoint_url", "emulator = true needs an endpoint on localhost", NAME_EMULATOR)
 
 
-def _profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
-    """Whether AWS's tools find the profile."""
+def _check_profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
+    """Check that AWS's tools can find the profile."""
     try:
-        known = aws_profiles(environ)
+        profiles = aws_profiles(environ)
     except UsageError as error:
         yield SettingProblem("profile", str(error), error.hint, is_outside=True)
         return
-    if name not in known:
-        hint = nearest(name, known) or f"aws configure --profile {shell_word(name)}"
+    if name not in profiles:
+        hint = nearest(name, profiles) or f"aws configure --profile {shell_word(name)}"
         yield SettingProblem("profile", f"there is no AWS profile {name!r}", hint, is_outside=True)
 
 
-def _file(key: str, path: Path) -> Iterator[SettingProblem]:
+def _check_file(key: str, path: Path) -> Iterator[SettingProblem]:
     if not path.is_file():
         fix = "correct the path; relative paths start from this file's folder"
         yield SettingProblem(key, f"there is no file {path}", fix, is_outside=True)
@@ -160,30 +170,30 @@ def _file(key: str, path: Path) -> Iterator[SettingProblem]:
         yield SettingProblem(key, f"{path} cannot be read", f"ls -l {shell_word(path)}", is_outside=True)
 
 
-def _certificate(key: str, path: Path) -> Iterator[SettingProblem]:
-    """Whether the file has a certificate."""
-    missing = list(_file(key, path))
-    yield from missing
+def _check_certificate(key: str, path: Path) -> Iterator[SettingProblem]:
+    """Check that the file is readable and holds a certificate."""
+    file_problems = list(_check_file(key, path))
+    yield from file_problems
     try:
-        if not missing and "BEGIN CERTIFICATE-" not in read_certificates(path):
+        if not file_problems and "BEGIN CERTIFICATE-" not in read_certificates(path):
             yield SettingProblem(key, f"{path} has no PEM certificate", f"openssl x509 -in {shell_word(path)}")
     except UsageError as error:
         yield SettingProblem(key, str(error), error.hint)
 
 
-def _library(path: Path) -> Iterator[SettingProblem]:
-    """Whether the file can be a shared library; it is not loaded."""
-    missing = list(_file("module", path))
-    yield from missing
-    if not missing:
+def _check_library(path: Path) -> Iterator[SettingProblem]:
+    """Check that the file is readable and binary, as a shared library is. It is not loaded."""
+    file_problems = list(_check_file("module", path))
+    yield from file_problems
+    if not file_problems:
         with path.open("rb") as stream:
             start = stream.read(64)
         if start and b"\0" not in start:
             yield SettingProblem("module", f"{path} is text, not a PKCS#11 library", "give the path of the .so file")
 
 
-def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:
-    """Whether the source of a secret can be used; only files are read, and nothing is asked for or run."""
+def _check_secret_source(key: str, source: Source | None) -> Iterator[SettingProblem]:
+    """Check that the source of a secret is usable. Files are read, but nothing is prompted for or run."""
     if source is not None and source.kind is SourceKind.FILE and not is_template(source):
         try:
             read_secret(source, lambda: Secret(""))
@@ -195,7 +205,7 @@ def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:
         yield SettingProblem(key, why, "correct the name")
 
 
-def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
+def _check_token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
     if token.host and token.host not in hosts:
         yield SettingProblem(
             "host",
@@ -203,7 +213,7 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
             nearest(token.host, hosts) or set_client(token.host, host=HOST),
         )
     if not token.host:
-        yield from _library(Path(token.module))
+        yield from _check_library(Path(token.module))
         for name, value in token.environment.items():
             if value.startswith("/") and not Path(value).exists():
                 yield SettingProblem(
@@ -216,11 +226,11 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
         yield SettingProblem("cluster", f"{token.cluster!r} is not a cluster ID", Command("cluster list", cluster=None))
     if token.password and is_template(token.password) and not token.cluster:
         yield SettingProblem("password", f"it has {PLACEHOLDER}, but the token names no cluster", "set cluster")
-    yield from _source("password", token.password)
+    yield from _check_secret_source("password", token.password)
 
 
-def _client(client: ClientEntry) -> Iterator[SettingProblem]:
-    if client.source and not _is_source(client.source):
+def _check_client(client: ClientEntry) -> Iterator[SettingProblem]:
+    if client.source and not _is_network_source(client.source):
         why = f"{client.source!r} is not an instance, network interface, security group, subnet, address or prefix"
         yield SettingProblem("source", why, "write it like i-0a1b2c3d4e5f60718 or 10.0.1.7")
     if client.exec and shutil.which(client.exec[0]) is None:
@@ -232,7 +242,8 @@ def _client(client: ClientEntry) -> Iterator[SettingProblem]:
         yield SettingProblem("host", f"{client.host!r} contains whitespace", "write it like app1.internal")
 
 
-def _is_source(text: str) -> bool:
+def _is_network_source(text: str) -> bool:
+    """Return whether a client's `source` is an EC2 resource id, an IP address or a CIDR block."""
     if text.startswith(("eni-", "i-", "sg-", "subnet-")):
         return _AWS_ID.fullmatch(text) is not None
     try:

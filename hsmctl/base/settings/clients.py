@@ -1,4 +1,8 @@
-"""What the settings alone say about a context's clients, and how to add what they lack."""
+"""Says which client hosts a context has, from its settings alone, and suggests how to add one.
+
+A *client* is a machine that uses the HSMs. hsmctl can run programs on it if it has a `host` (SSH) or an `exec` command,
+or is `local`. One with only a `source`, its identity in AWS, serves for network checks alone.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +13,17 @@ from hsmctl.base.settings.tokens import has_only_tokens
 
 
 def client_host_names(context: Context) -> tuple[str, ...]:
-    """The clients on which hsmctl can run programs."""
+    """Return the names of the clients on which hsmctl can run programs."""
     return tuple(entry.name for entry in context.clients if entry.remote or entry.name == "local")
 
 
 def has_client_host(context: Context) -> bool:
-    """Whether the context has a client on which hsmctl can run programs."""
+    """Return whether the context has a client on which hsmctl can run programs."""
     return bool(client_host_names(context))
 
 
 def client_hint(context: Context, key: str) -> str:
-    """How to set `host` or `source`, which none of the context's clients has."""
+    """Return the hint for a context in which no client has the setting `key`: `host` or `source`."""
     if key == "host" and context.kind is ContextKind.AWS and not has_only_tokens(context):
         return "add a client host: " + Command("config setup", cluster=None)
     setting = {key: HOST if key == "host" else INSTANCE}

@@ -1,4 +1,9 @@
-"""What a context says for one cluster: its tables `cluster.ID` and `cluster.NAME`, and `{cluster}` in a name."""
+"""Derives the settings of one cluster from those of its context.
+
+A context can differ by cluster in two ways. A TOML table `cluster.ID` or `cluster.NAME` overrides settings for one
+cluster, where NAME is its Name tag. And the placeholder `{cluster}` in a password's source or in `customer_ca` stands
+for each cluster's name. `for_cluster` applies both.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,7 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 PLACEHOLDER = "{cluster}"
 ID_PREFIX = "cluster-"
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
-"""Such a name means nothing special in a path, a command, the name of a secret or an IAM policy."""
+"""Matches a name without characters that are special in a path, a command, a secret's name or an IAM policy."""
 
 
 def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
@@ -28,10 +33,12 @@ def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
     """
     if name.startswith(ID_PREFIX):  # a tag must not select the settings of the cluster with that id
         name = ""
-    own = _with_table(context, context.cluster.get(cluster_id) or context.cluster.get(name) or ClusterEntry())
-    if not has_placeholder(own):
-        return own
-    return filled(own, placeholder_value(cluster_id, name))
+    cluster_context = _apply_table(
+        context, context.cluster.get(cluster_id) or context.cluster.get(name) or ClusterEntry()
+    )
+    if not has_placeholder(cluster_context):
+        return cluster_context
+    return filled(cluster_context, placeholder_value(cluster_id, name))
 
 
 def placeholder_value(cluster_id: str, name: str) -> str:
@@ -51,14 +58,17 @@ def placeholder_value(cluster_id: str, name: str) -> str:
 def depends_on_name(context: Context, cluster_id: str) -> bool:
     """Return whether the settings of this cluster can only be known with its Name tag."""
     if cluster_id in context.cluster:
-        return has_placeholder(_with_table(context, context.cluster[cluster_id]))
+        return has_placeholder(_apply_table(context, context.cluster[cluster_id]))
     return has_placeholder(context) or any(not key.startswith(ID_PREFIX) for key in context.cluster)
 
 
 def every_variant(context: Context) -> Iterator[Context]:
-    """Yield the context for any cluster without a table, and for that of each table; `{cluster}` stays in them."""
+    """Yield the context as it applies to a cluster without a table, then with each table applied.
+
+    `{cluster}` is not replaced.
+    """
     for entry in (ClusterEntry(), *context.cluster.values()):
-        yield _with_table(context, entry)
+        yield _apply_table(context, entry)
 
 
 def cluster_folder_roots(context: Context) -> Iterator[Path]:
@@ -85,7 +95,7 @@ def is_template(source: Source) -> bool:
 
 
 def filled(context: Context, word: str) -> Context:
-    """Return the context with this word in the place of `{cluster}`."""
+    """Return the context with every `{cluster}` replaced by `word`."""
     customer_ca = context.customer_ca and Path(str(context.customer_ca).replace(PLACEHOLDER, word))
     return replace(
         context,
@@ -104,7 +114,7 @@ def _fill_placeholder(source: Source, word: str) -> Source:
 
 
 def _names(context: Context) -> Iterator[str]:
-    """Yield every text in which `{cluster}` is replaced."""
+    """Yield every setting's text in which `{cluster}` may occur."""
     sources = [token.password for token in context.tokens]
     tables: list[Context | ClusterEntry] = [context, *context.cluster.values()]
     for table in tables:
@@ -115,13 +125,13 @@ def _names(context: Context) -> Iterator[str]:
 
 
 def unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
-    """Return the client hosts that no table lists; they are for the clusters that list none."""
+    """Return the client hosts that no cluster's table lists. They serve the clusters that list none."""
     assigned = {name for entry in context.cluster.values() for name in entry.clients or ()}
     return tuple(client for client in context.clients if client.name not in assigned)
 
 
-def _with_table(context: Context, entry: ClusterEntry) -> Context:
-    """Return the context with the settings of one table in the place of its own, and without tables."""
+def _apply_table(context: Context, entry: ClusterEntry) -> Context:
+    """Return the context with one cluster's table applied to its settings, and all tables removed."""
     user = entry.user or context.user
     passwords = dict(context.passwords)
     password = context.password

@@ -1,10 +1,12 @@
-"""The one way to change the configuration file.
+"""Changes the configuration file; `config set`, the set-up and plans that save settings all come here.
 
-    with editing(path) as file:
-        file.set("prod", {"user": "app", "clients.app1.host": "app1.internal"})
+Use it as `with edit_config(path) as file: file.set("prod", {"clients.app1.host": "app1.internal"})`. The file is
+written once, at the end, and only if hsmctl can load it. Comments, order, line ends, encoding, mode, owner and symbolic
+links stay. Writers wait for each other.
 
-The file is written once, at the end, and only if hsmctl can load it. Comments, order, line ends, encoding, mode, owner
-and symbolic links stay. Writers wait for each other.
+Each change is made twice, in the text and in the parsed document, and the two must agree afterwards. A `KeyPath`
+locates a value in the document, such as `("context", "prod", "clients", 0, "host")`. A *member* is one client, token,
+waiver, cluster or account; the first four parts of a path lead to it.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ _REPLACES: Mapping[tuple[str, str], tuple[str, ...]] = {
     ("accounts", "role"): ("profile",),
     ("accounts", "profile"): ("role", "external_id"),
 }
-"""The keys that cannot stand beside a key."""
+"""For a group and a key, the keys of the same member that conflict with it and are removed when it is set."""
 
 
 class ConfigFile:
@@ -85,11 +87,14 @@ class ConfigFile:
         return self._value(self._path_of(context, parse_key(name))) is not None
 
     def password_places(self, context: str) -> dict[str, str]:
-        """Return by key the places of a context's passwords as typed; a command's arguments may be secret."""
+        """Return the sources of a context's passwords by dotted key, as they would be typed.
+
+        A command's arguments are left out, because they may be secret.
+        """
         return dict(_password_places((), self._value(("context", context))))
 
     def add_context(self, name: str, *, like: str = "") -> None:
-        """Add a context, as a copy of the one that `like` names."""
+        """Add a context: an empty one, or a copy of the context that `like` names."""
         check_context_name(name)
         if name in self.context_names:
             raise UsageError(f"context {name}", "it exists", "choose another name")
@@ -98,7 +103,10 @@ class ConfigFile:
         self._add_table(("context", name), self._value(("context", like)) or {})
 
     def add_first_context(self, name: str, flags: Flags, *, read_only: bool = True) -> None:
-        """Add a default context for the typed profile and region; read-only, as hsmctl is without a context."""
+        """Add a default context for the profile and region given on the command line.
+
+        It is read-only by default, because hsmctl without a context is read-only too.
+        """
         self.add_context(name)
         self.set_default(name)
         settings = {"profile": flags.profile, "region": flags.region, "read_only": str(read_only)}
@@ -118,7 +126,12 @@ class ConfigFile:
         self._put(("default_context",), name)
 
     def set(self, context: str, settings: Mapping[str, str], *, add: bool = False, like: str = "") -> None:
-        """Make settings, as `hints.config_set` takes them; a client, token or cluster that is new is added."""
+        """Set values by dotted key, each as it is typed. A new client, token or cluster section is created.
+
+        Args:
+            add: Whether a list is extended instead of replaced.
+            like: The cluster section of which a new one starts as a copy.
+        """
         for name, text in settings.items():
             if section := renamed_section(name):
                 self._rename_section(context, section, text, like)
@@ -130,7 +143,7 @@ class ConfigFile:
                 self._add_member(context, key, like)
             path = self._path_of(context, key)
             if add and isinstance(value, list) and key.kind is not Kind.COMMAND:
-                value = list(dict.fromkeys((*self._list_in_force(context, path), *value)))
+                value = list(dict.fromkeys((*self._effective_list(context, path), *value)))
             if key.kind is Kind.TEXT and path[-1] == "user" and f"{name.removesuffix('user')}password" not in settings:
                 self._warn_of_kept_password(path, str(value))
             self._put(path, value)
@@ -140,7 +153,7 @@ class ConfigFile:
                     self.removed.append(dotted((*key.parts[:-1], replaced)))
 
     def add_waiver(self, context: str, waiver: Waiver) -> None:
-        """Add a waiver beside those that its rule already has."""
+        """Add a waiver, which accepts a finding of an audit. Other waivers of the same rule stay."""
         self._check_exists(context)
         path = ("context", context, "waivers")
         if self._value(path) == []:
@@ -170,7 +183,7 @@ class ConfigFile:
             self._text.add_section(path[:2], {})  # its last dotted key is gone
 
     def _rename_section(self, context: str, name: str, new_name: str, like: str) -> None:
-        """Rename a cluster's section; with `like`, it is first made as a copy."""
+        """Rename a cluster's section. If it is missing, it is first copied from the section `like`."""
         key = Key(("cluster", name), Kind.MEMBER)
         path = self._path_of(context, key)
         new_path = (*path[:-1], new_name)
@@ -192,18 +205,24 @@ class ConfigFile:
             self._remove(path)
 
     def _warn_of_kept_password(self, path: KeyPath, user: str) -> None:
-        """Warn if the user changes and the password stays: another user's would count towards locking this one."""
-        former = self._value(path)
-        if former and str(former).lower() != user.lower() and self._value((*path[:-1], "password")):
-            self.warnings.append(f"password is still the one that {former} had; set it too unless it is that of {user}")
+        """Warn if `user` changes while `password` stays.
+
+        Logins with the former user's password would count towards locking the new user.
+        """
+        former_user = self._value(path)
+        if former_user and str(former_user).lower() != user.lower() and self._value((*path[:-1], "password")):
+            self.warnings.append(
+                f"password is still the one that {former_user} had; set it too unless it is that of {user}"
+            )
 
     def _check_exists(self, context: str) -> None:
-        known = self.context_names
-        if context not in known:
-            why = f"contexts in {self.path}: {', '.join(known) or 'none'}"
-            raise UsageError(f"no context {context}", why, nearest(context, known) or "hsmctl config setup")
+        names = self.context_names
+        if context not in names:
+            why = f"contexts in {self.path}: {', '.join(names) or 'none'}"
+            raise UsageError(f"no context {context}", why, nearest(context, names) or "hsmctl config setup")
 
     def _check_member(self, context: str, key: Key, path: KeyPath) -> None:
+        """Raise UsageError unless the member to which the key belongs exists."""
         if key.parts[0] != UI and self._value(path[:4]) is None:
             members = self._member_names(context, str(key.parts[0]))
             why = f"{key.parts[0]} has only: {', '.join(members)}" if members else "the context has none"
@@ -216,7 +235,10 @@ class ConfigFile:
         return list(members) if isinstance(members, dict) else []
 
     def _path_of(self, context: str, key: Key) -> KeyPath:
-        """Return where the key is, or would be: a named table of a list has a position, and user names have no case."""
+        """Return the path at which a key is, or would be added, in the document.
+
+        The name of a client, token or waiver becomes its index in the list. User names match in any case.
+        """
         if key.parts[0] == UI:
             return key.parts
         self._check_exists(context)
@@ -250,17 +272,18 @@ class ConfigFile:
         elif group == "cluster":
             self._add_table(path, {})
 
-    def _list_in_force(self, context: str, path: KeyPath) -> list[object]:
-        """Return the list that is extended: a cluster without its own starts with what it has inherited."""
-        own = self._value(path)
-        if own is not None or path[2] != "cluster":
-            return own if isinstance(own, list) else []
+    def _effective_list(self, context: str, path: KeyPath) -> list[object]:
+        """Return the list that --add extends. A cluster without its own starts from the inherited list."""
+        own_list = self._value(path)
+        if own_list is not None or path[2] != "cluster":
+            return own_list if isinstance(own_list, list) else []
         if path[-1] != "clients":
             return list(self._value(("context", context, path[-1])) or [])
         assigned = [name for _, names in self._cluster_clients(context) for name in names]
         return [name for name in self._member_names(context, "clients") if name not in assigned]
 
     def _cluster_clients(self, context: str) -> Iterator[tuple[KeyPath, list[object]]]:
+        """Yield the path and the value of `clients` in each cluster section that sets it."""
         for cluster in self._member_names(context, "cluster"):
             path = ("context", context, "cluster", cluster, "clients")
             if isinstance(names := self._value(path), list):
@@ -306,7 +329,10 @@ class ConfigFile:
         self._check_meaning()
 
     def _parent(self, path: KeyPath) -> Any:  # noqa: ANN401 - a table or a list
-        """Return the table or list that holds the value, made if necessary; another value there is not replaced."""
+        """Return the table or list that holds the value at `path`, and create it if it is missing.
+
+        Raises UsageError if a value of another type stands in its place.
+        """
         parent: Any = self._document
         for depth, (part, inner) in enumerate(pairwise(path), 1):
             kind = list if isinstance(inner, int) else dict
@@ -317,7 +343,10 @@ class ConfigFile:
         return parent
 
     def _check_meaning(self) -> None:
-        """Check that the edit has changed no other setting, as it could in TOML that is written unusually."""
+        """Raise Conflict unless the edited text parses to the intended document.
+
+        In unusually written TOML, an edit could change another setting.
+        """
         try:
             is_right = _without_empty(self._text.document()) == _without_empty(self._document)
         except ValueError:
@@ -335,7 +364,7 @@ def renamed_section(key: str) -> str:
 
 
 def context_name_for(profile: str | None) -> str:
-    """Return the name that a context gets after its AWS profile."""
+    """Derive a valid name for a new context from its AWS profile."""
     name = "-".join(re.findall(r"[A-Za-z0-9]+", profile or ""))[:64]
     return "default" if name in ("", LAB) else name
 
@@ -350,17 +379,16 @@ def check_context_name(name: str) -> None:
 
 @contextmanager
 def editing(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator[ConfigFile]:
-    """Change the file, or create it. Other writers wait, so do nothing slow meanwhile.
+    """Yield the configuration for changes, and write or create the file when the `with` block ends.
 
-    Raises:
-        UsageError: the file is not TOML, or the changes make it invalid.
-        HsmctlError: it cannot be written.
+    Other writers wait meanwhile, so do nothing slow in the block. Raises UsageError if the file is not TOML or the
+    changes make it invalid, and another HsmctlError if it cannot be written.
     """
     target = Path(os.path.realpath(path))
     if path.exists() and not path.is_file():
         raise Conflict(str(path), "it is not a file that can be changed", "set HSMCTL_CONFIG to the file itself")
     with _lock_folder(path, target.parent):
-        data = _content(path, target)
+        data = _read_config(path, target)
         toml_document(decoded(data, str(path)), str(path))
         mark, encoding = encoding_of(data)
         original = data[len(mark) :].decode(encoding)
@@ -381,10 +409,10 @@ def _check_value(key: Key, value: object, path: Path) -> None:
 
 
 def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, str]) -> Iterator[str]:
-    """Warn of what may yet appear. A file that was invalid can be corrected step by step.
+    """Yield a warning for each new problem that may be resolved later, such as a missing file.
 
-    Raises:
-        UsageError: a change has made a setting wrong.
+    Raises UsageError if a change has made a setting wrong. A file that was already invalid only gets a warning, so that
+    it can be corrected step by step.
     """
     try:
         old_contexts = before.contexts()
@@ -398,12 +426,12 @@ def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, s
         yield f"the file still has an error: {error}"
         return
     for name, context in contexts.items():
-        old = (contexts if old_contexts is None else old_contexts).get(name)
-        if old == context:
+        old_context = (contexts if old_contexts is None else old_contexts).get(name)
+        if old_context == context:
             continue
-        known = {problem.why for problem in problems(old, environ)} if old else set()
+        old_reasons = {problem.why for problem in problems(old_context, environ)} if old_context else set()
         for problem in problems(context, environ):
-            if problem.why in known:
+            if problem.why in old_reasons:
                 continue
             if not (problem.is_note or problem.is_outside):
                 raise UsageError(problem.key, problem.why, problem.fix)
@@ -411,6 +439,7 @@ def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, s
 
 
 def _password_places(path: KeyPath, value: object) -> Iterator[tuple[str, str]]:
+    """Yield the dotted key and the source of every password below `value`, which is at `path`."""
     if isinstance(value, list):
         for index, element in enumerate(value):
             yield from _password_places((*path, index), element)
@@ -449,12 +478,14 @@ def _lock_folder(path: Path, folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _content(path: Path, target: Path) -> bytes:
+def _read_config(path: Path, target: Path) -> bytes:
+    """Return the bytes of the file; empty if it is missing. `target` is `path` with links resolved."""
     with explained(path, "read"):
         return read_bytes(target) if os.path.lexists(target) else b""
 
 
 def _replace(path: Path, target: Path, old: bytes, new: bytes) -> None:
+    """Replace the file atomically with its mode and owner kept, unless its content is no longer `old`."""
     with explained(path, "written"):
         status = target.stat() if target.exists() else None
         mode = stat.S_IMODE(status.st_mode) if status else 0o600
@@ -465,5 +496,5 @@ def _replace(path: Path, target: Path, old: bytes, new: bytes) -> None:
                 with suppress(PermissionError):
                     os.fchown(stream.fileno(), status.st_uid, status.st_gid)
             stream.write(new)
-            if _content(path, target) != old:
+            if _read_config(path, target) != old:
                 raise Conflict(str(path), "another program has just changed it", "run the command again")

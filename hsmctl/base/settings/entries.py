@@ -1,4 +1,8 @@
-"""The tokens, client hosts, clusters and other accounts that a context lists."""
+"""The entries of a context: its PKCS#11 tokens, client hosts, cluster sections and other AWS accounts.
+
+Each class mirrors one table of the configuration file, and its fields are that table's keys. `values.py` validates the
+tables and builds these objects.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +26,12 @@ class TokenEntry:
     slot: int | None = None
     """The slot of the token, if the library has several tokens with the same label."""
     environment: Mapping[str, str] = field(default_factory=dict)
-    """Environment variables that configure the library; with another configuration it is another token."""
+    """Environment variables that configure the library. The same library with other values counts as another token."""
     init_parameters: str = ""
     """Text that the library gets in C_Initialize, such as NSS's `configdir='sql:FOLDER'`."""
     host: str = ""
-    """Client host on which the library is, empty for this machine; hsmctl runs its agent there during a check."""
+    """The client host that has the library; empty for this machine. hsmctl runs its agent, the program that loads the
+    library, there."""
     cluster: str = ""
     """The CloudHSM cluster to which the library connects."""
     site: str = ""
@@ -35,7 +40,7 @@ class TokenEntry:
     password: Source | None = None
 
     def is_on(self, client: str) -> bool:
-        """Say whether its library is on this client host; that of an entry without `host` is on `local`."""
+        """Return whether the library is on this client host. An entry without `host` is on `local`."""
         return client == (self.host or "local")
 
 
@@ -43,7 +48,7 @@ class CliMode(StrEnum):
     """How cloudhsm-cli is run on a client host."""
 
     AUTO = "auto"
-    """In its interactive mode if that comes up, and else with single commands."""
+    """Use its interactive mode if that starts, and otherwise run single commands."""
     INTERACTIVE = "interactive"
     SINGLE = "single"
 
@@ -76,13 +81,16 @@ class ClientEntry:
 
     @property
     def remote(self) -> bool:
-        """Return whether it is another machine on which hsmctl can run programs."""
+        """Whether the client is another machine on which hsmctl can run programs."""
         return bool(self.host or self.exec)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEntry:
-    """The settings that one cluster has instead of the context's; what it does not set is inherited."""
+    """The settings that override the context's for one cluster. Those left unset are inherited.
+
+    The fields of `Context` with the same names say what each one means.
+    """
 
     user: str = ""
     password: Source | None = None
@@ -90,7 +98,7 @@ class ClusterEntry:
     admin_keys: Mapping[str, str] = field(default_factory=dict)
     crypto_users: tuple[str, ...] | None = None
     count_only_users: tuple[str, ...] = ()
-    """In addition to the context's."""
+    """The users whose keys are only compared by count, in addition to those that the context names."""
     retired_users: tuple[str, ...] = ()
     customer_ca: Path | None = None
     clients: tuple[str, ...] | None = None

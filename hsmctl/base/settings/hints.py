@@ -1,4 +1,8 @@
-"""Hints about the configuration: each is a command of `hsmctl config`."""
+"""Builds the `hsmctl config` commands that errors and findings suggest when a setting is missing or wrong.
+
+Nothing is changed here. Where only the operator knows a value, the command has a `Blank`: a placeholder such as NAME,
+which must be replaced, and which a form in the terminal UI asks for.
+"""
 
 from __future__ import annotations
 
@@ -48,16 +52,18 @@ BLANKS = frozenset(
 
 
 def config_set(settings: Mapping[str, str], *, add: bool = False, like: str = "", context: str = "") -> Command:
-    """Return the command that makes these settings: dotted keys with their values as they are typed.
+    """Return the command that sets these dotted keys to these values, written as they are typed.
 
-    With `add`, lists are extended. A new section of a cluster starts as a copy of the one that `like` names.
+    Args:
+        add: Whether lists are extended instead of replaced.
+        like: The cluster section of which a new one starts as a copy.
     """
     words = [word for setting in settings.items() for word in setting]
     return Command("config set", *words, cluster=None, options={"--add": add, "--like": like, "--context": context})
 
 
 def config_set_in(section: ClusterSection | None, values: Mapping[str, str], *, add: bool = False) -> Command:
-    """Return the command that makes these settings in a cluster's section, or without one in the context."""
+    """Return the command that sets these values in a cluster's section, or with None in the context."""
     return section.command(values, add=add) if section else config_set(values, add=add)
 
 
@@ -67,7 +73,7 @@ def config_unset(*keys: str, context: str = "") -> Command:
 
 
 def settings_of(member: str, /, **values: str) -> dict[str, str]:
-    """Return the settings of one client, token or cluster, such as `clients.app1`, under their dotted keys."""
+    """Prefix each key with `member`, the dotted name of a client, token or cluster such as `clients.app1`."""
     return {f"{member}.{key}": value for key, value in values.items()}
 
 
@@ -90,19 +96,19 @@ def set_token(name: str, /, **values: str) -> Command:
 
 @dataclass(frozen=True, slots=True)
 class ClusterSection:
-    """The settings of one cluster in a context."""
+    """The section of a context that holds one cluster's settings, as the target of a suggested command."""
 
     name: str
     """The cluster's id or Name tag."""
     like: str = ""
-    """The section that it starts as a copy of, if it is new."""
+    """The name of the section of which this one starts as a copy, if it is new."""
 
     def settings(self, values: Mapping[str, str]) -> dict[str, str]:
         """Return these settings of the cluster under their dotted keys."""
         return settings_of(f"cluster.{self.name}", **values)
 
     def command(self, values: Mapping[str, str], *, add: bool = False) -> Command:
-        """Return the command that makes these settings for the cluster."""
+        """Return the command that sets these values in the section."""
         return config_set(self.settings(values), add=add, like=self.like)
 
 
@@ -126,25 +132,26 @@ def example_hint(key: Key, context: str) -> str:
 
 
 def access_hint(account: str) -> str:
-    """Return the setting that lets hsmctl read the network of another account."""
+    """Return the hint on how to let hsmctl read the network of another account."""
     policy = Command("iam policy", "network", cluster=None)
-    says = f"give account {account} a role with the policy of `" + policy + "`, and name it: "
-    return says + config_set({f"accounts.{account}.role": NAME})
+    advice = f"give account {account} a role with the policy of `" + policy + "`, and name it: "
+    return advice + config_set({f"accounts.{account}.role": NAME})
 
 
 def allow_sudo(client: str) -> str:
-    """Return how to let hsmctl work as root on a client host."""
+    """Return the hint on how to let hsmctl work as root on a client host."""
     return f"allow sudo without a password on {client}, then run: " + set_client(client, sudo="true")
 
 
 def set_token_cluster(token: str = NAME) -> str:
-    """Return how to say which cluster a token is."""
+    """Return the hint on how to record which cluster a token connects to."""
     return "name the token's cluster: " + set_token(token, cluster=CLUSTER_ID)
 
 
 ADD_CLIENT = "add a client host: " + set_client(NAME, host=HOST)
 ADD_CRYPTO_USER = "add a crypto user: " + Command("config setup", cluster=None)
-"""The setup saves it for the cluster that has it; the context's own `user` would apply to every cluster."""
+"""This suggests the set-up, which saves the user for one cluster. Setting the context's `user` would apply to every
+cluster."""
 SET_CUSTOMER_CA = "name the certificate of the customer CA: " + config_set({"customer_ca": FILE})
 SET_PRICE = "to see the amount: " + config_set({"price_per_hour": NUMBER})
 SET_HARDWARE_ROOTS = "give --aws-root FILE --manufacturer-root FILE, or name both files: " + config_set(

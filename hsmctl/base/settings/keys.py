@@ -1,4 +1,9 @@
-"""The keys of the configuration file, the kind of each one's value, and the dotted names of `config set`."""
+"""The schema of the configuration file: which keys exist, and the type of each one's value.
+
+`values.py` validates the file against it, and `typed.py` converts command-line values by it. `parse_key` looks up a
+dotted name as `config set` takes it, such as `clients.app1.host`. A *member* is one entry of a group: a token, client,
+waiver, cluster or account.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +14,7 @@ from enum import Enum, auto
 
 
 class Kind(Enum):
-    """What a key holds."""
+    """The type of a setting's value."""
 
     TEXT = auto()
     TEXTS = auto()
@@ -29,6 +34,7 @@ class Kind(Enum):
     PATHS = auto()
     LIBRARY = auto()
     SOURCE = auto()
+    """Where a password is kept, such as a file or a secret in AWS."""
     SOURCES = auto()
     SECRET_FILE = auto()
     KEY_PLACE = auto()
@@ -138,13 +144,15 @@ MEMBER_KEYS: Mapping[Kind, Keys] = {
     Kind.CLUSTERS: CLUSTER_KEYS,
     Kind.ACCOUNTS: ACCOUNT_KEYS,
 }
+"""For each type of group, the keys that its members can have."""
 MAP_VALUES: Mapping[Kind, Kind] = {
     Kind.TEXT_MAP: Kind.TEXT,
     Kind.SOURCES: Kind.SOURCE,
     Kind.KEY_PLACES: Kind.KEY_PLACE,
 }
+"""For each type that maps freely chosen names to values, the type of those values."""
 NAMED_BY: Mapping[str, str] = {"tokens": "name", "clients": "name", "waivers": "rule"}
-"""The lists of tables, each with the key whose value stands for a table in a dotted name."""
+"""The groups that are TOML arrays of tables, each with the key whose value names a member in a dotted name."""
 UI = "ui"
 URI_PREFIX = "pkcs11:"
 
@@ -154,36 +162,37 @@ class Key:
     """A setting of a context or of the terminal UI, such as `clients.app1.host`."""
 
     parts: tuple[str | int, ...]
-    """A number is a position, as in `clients[0].host`."""
+    """The parts of the dotted name. A number is an index, as in `clients[0].host`."""
     kind: Kind
     siblings: tuple[str, ...] = ()
-    """The keys that exist in the place of an unknown one."""
+    """The valid keys at the level of an unknown one, for suggesting a correction."""
 
     def __str__(self) -> str:
         return dotted(self.parts)
 
     def below(self, *parts: str | int) -> Key:
-        """Return the key as seen from a table further up."""
+        """Return the key with these parts put in front of its own."""
         return Key((*parts, *self.parts), self.kind, self.siblings)
 
 
 def dotted(parts: Iterable[str | int]) -> str:
-    """Return the name of a key with these parts."""
+    """Join the parts of a key to a name such as `clients[0].host`."""
     return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in parts)[1:]
 
 
 def parse_key(text: str) -> Key:
     """Return the key with this dotted name; the name of a client, token or cluster may itself contain dots."""
     if text.startswith(f"{UI}."):
-        return _key_among(text.removeprefix(f"{UI}."), UI_KEYS).below(UI)
-    return _key_among(text, CONTEXT_KEYS)
+        return _parse_in_table(text.removeprefix(f"{UI}."), UI_KEYS).below(UI)
+    return _parse_in_table(text, CONTEXT_KEYS)
 
 
-def _key_among(text: str, keys: Keys) -> Key:
-    if numbered := re.fullmatch(rf"({'|'.join(NAMED_BY)})\[([0-9]{{1,6}})\](?:\.(.+))?", text):
-        member_keys = MEMBER_KEYS[CONTEXT_KEYS[numbered[1]]]
-        inner = _key_among(numbered[3], member_keys) if numbered[3] else Key((), Kind.MEMBER)
-        return inner.below(numbered[1], int(numbered[2]))
+def _parse_in_table(text: str, keys: Keys) -> Key:
+    """Parse a dotted name relative to a table that allows `keys`."""
+    if indexed := re.fullmatch(rf"({'|'.join(NAMED_BY)})\[([0-9]{{1,6}})\](?:\.(.+))?", text):
+        member_keys = MEMBER_KEYS[CONTEXT_KEYS[indexed[1]]]
+        inner = _parse_in_table(indexed[3], member_keys) if indexed[3] else Key((), Kind.MEMBER)
+        return inner.below(indexed[1], int(indexed[2]))
     head, _, rest = text.partition(".")
     kind = keys.get(head, Kind.UNKNOWN)
     if text in keys:
@@ -196,8 +205,9 @@ def _key_among(text: str, keys: Keys) -> Key:
 
 
 def _member_key(text: str, keys: Keys) -> Key:
+    """Parse `NAME.KEY` or `NAME`. The name may contain dots, so it ends at the first dot before a valid key."""
     for dot in re.finditer(r"(?<=.)\.", text):
-        key = _key_among(text[dot.end() :], keys)
+        key = _parse_in_table(text[dot.end() :], keys)
         if key.kind is not Kind.UNKNOWN:
             return key.below(_unquote_name(text[: dot.start()]))
     return Key((_unquote_name(text),), Kind.MEMBER, tuple(keys))

@@ -1,4 +1,7 @@
-"""Finds the lines of keys in a configuration file, for errors and for `config check`."""
+"""Finds the line numbers of keys in the configuration file, for errors and for `config check`.
+
+`tomllib` keeps no positions, so the text is scanned line by line for table headers and assignments.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +15,9 @@ _PART = re.compile(r"""[\w-]+|"[^"]*"|'[^']*'""")
 
 
 def key_lines(text: str) -> Mapping[str, int]:
-    """The line of each table and key by the name that errors use, such as `context.prod.clients[0].host`."""
-    found: dict[str, int] = {}
-    elements: Counter[str] = Counter()
+    """Return the line number of each table and key by its full name, like `context.prod.clients[0].host`."""
+    lines: dict[str, int] = {}
+    array_lengths: Counter[str] = Counter()
     table = ""
     for number, line in enumerate(text.split("\n"), 1):
         header = _TABLE.match(line)
@@ -22,18 +25,18 @@ def key_lines(text: str) -> Mapping[str, int]:
         if header:
             table = ".".join(part.strip("\"'") for part in _PART.findall(header[2]))
             if header[1] == "[[":
-                elements[table] += 1
-                found.setdefault(table, number)
-                table = f"{table}[{elements[table] - 1}]"
-            found.setdefault(table, number)
+                array_lengths[table] += 1
+                lines.setdefault(table, number)
+                table = f"{table}[{array_lengths[table] - 1}]"
+            lines.setdefault(table, number)
         elif key:
             name = key[1].strip("\"'")
-            found.setdefault(f"{table}.{name}" if table else name, number)
-    return found
+            lines.setdefault(f"{table}.{name}" if table else name, number)
+    return lines
 
 
 def line_of(name: str, lines: Mapping[str, int]) -> int | None:
-    """The line of a key; that of the table or list around it if the key has no line of its own."""
+    """Return the line of a key, or that of the enclosing table or list if the key has no line of its own."""
     while name and name not in lines:
         name = name[: max(name.rfind("."), name.rfind("["), 0)]
     return lines.get(name)

@@ -1,8 +1,11 @@
-"""Finds and reads the settings; options come before HSMCTL_* variables, then the context, then the default.
+"""Reads the configuration file and selects the context (the named set of settings) for this run.
 
-Unknown keys are refused with the most similar known key, and every error names the file and the key. The lab is never
-implicit: it is chosen by its name or its folder. The AWS SDK reads the variables and files of AWS; only
-AWS_ENDPOINT_URL is read here too, because the endpoint decides whether a context can be the lab.
+Command-line options override HSMCTL_* variables, which override the context, which overrides the defaults. An unknown
+key is refused with the most similar known key, and every error names the file and the key. The lab, hsmctl's emulation
+of AWS, is never the default: it is selected by its name or its folder.
+
+The AWS SDK reads AWS's own variables and files. Only AWS_ENDPOINT_URL is read here too, because the endpoint decides
+whether a context can be the lab.
 """
 
 from __future__ import annotations
@@ -40,15 +43,14 @@ VARIABLES = (
 )
 """The environment variables of hsmctl."""
 
-_TOP = ("default_context", "context", "ui")
+_TOP_LEVEL_KEYS = ("default_context", "context", "ui")
 
 
 def load(flags: Flags, environ: Mapping[str, str] = os.environ) -> Settings:
-    """The settings of this run: the chosen context, changed by the typed options.
+    """Return the settings of this run: the selected context, overridden by the command-line options.
 
-    Raises:
-        UsageError: the configuration or the options are invalid.
-        Conflict: the lab was chosen and does not exist.
+    Raises UsageError if the configuration or the options are invalid, and Conflict if the lab is selected but does not
+    exist.
     """
     name = chosen(flags, environ)
     context = load_lab_context(folders(environ)).context if name == LAB else _configured(name, config_path(environ))
@@ -56,55 +58,58 @@ def load(flags: Flags, environ: Mapping[str, str] = os.environ) -> Settings:
 
 
 def settings_for(context: Context, flags: Flags, environ: Mapping[str, str]) -> Settings:
-    """The settings of a run in this context, changed by the environment and the typed options."""
+    """Return the settings of a run in this context, overridden by the environment and the options."""
     settings = folders(environ)
     if context.emulator:
         settings = replace(settings, state_folder=settings.state_folder / EMULATOR_STATE)
-    typed = {key: value for key in ("profile", "region", "endpoint_url") if (value := getattr(flags, key)) is not None}
-    return replace(settings, context=replace(_with_state(_with_endpoint(context, environ), environ), **typed))
+    overrides = {
+        key: value for key in ("profile", "region", "endpoint_url") if (value := getattr(flags, key)) is not None
+    }
+    return replace(settings, context=replace(_with_state(_with_endpoint(context, environ), environ), **overrides))
 
 
 def folders(environ: Mapping[str, str] = os.environ) -> Settings:
-    """The settings without a context, for their folders."""
-    state = _named_path(environ, "HSMCTL_STATE_HOME") or _platform_folder("state")
-    home = _named_path(environ, "HSMCTL_LAB_HOME") or state / "lab"
+    """Return settings with an empty context, for callers that need only the state and lab folders."""
+    state = _path_from_variable(environ, "HSMCTL_STATE_HOME") or _platform_folder("state")
+    home = _path_from_variable(environ, "HSMCTL_LAB_HOME") or state / "lab"
     return Settings(context=Context(), state_folder=state, lab_home=home)
 
 
 def chosen(flags: Flags, environ: Mapping[str, str]) -> str | None:
-    """The chosen context: from the options, HSMCTL_CONTEXT, or the lab if HSMCTL_LAB_HOME is set; else None."""
+    """Return the name of the context that the options or the environment select, or None.
+
+    Options come first, then HSMCTL_CONTEXT, then the lab if HSMCTL_LAB_HOME is set.
+    """
     if flags.lab and flags.context not in (None, LAB):
         raise UsageError("--lab and --context", "they select different contexts", "use only one of them")
-    typed = LAB if flags.lab else flags.context
-    return typed or environ.get("HSMCTL_CONTEXT") or (LAB if environ.get("HSMCTL_LAB_HOME") else None)
+    from_options = LAB if flags.lab else flags.context
+    return from_options or environ.get("HSMCTL_CONTEXT") or (LAB if environ.get("HSMCTL_LAB_HOME") else None)
 
 
 def load_lab_context(settings: Settings) -> Settings:
-    """The settings with the context that `lab up` wrote.
+    """Return the settings with the context that `lab up` wrote into the lab's folder.
 
-    Raises:
-        Conflict: there is no lab in its folder.
+    Raises Conflict if that folder has no lab.
     """
     path = settings.lab_home / "context.toml"
     if not path.is_file():
         raise Conflict("no lab", f"{path} does not exist", "hsmctl lab up")
-    found = read(path).get(LAB)
-    if found is None or found.kind is not ContextKind.LAB:
+    context = read(path).get(LAB)
+    if context is None or context.kind is not ContextKind.LAB:
         raise Conflict(str(path), "not the context of a lab", "hsmctl lab reset --yes")
-    return replace(settings, context=found)
+    return replace(settings, context=context)
 
 
 def config_path(environ: Mapping[str, str] = os.environ) -> Path:
-    """The path of the configuration file: HSMCTL_CONFIG, or config.toml in the configuration folder of the system."""
-    return _named_path(environ, "HSMCTL_CONFIG") or _platform_folder("config") / "config.toml"
+    """Return HSMCTL_CONFIG, or else the path of config.toml in the user's configuration folder."""
+    return _path_from_variable(environ, "HSMCTL_CONFIG") or _platform_folder("config") / "config.toml"
 
 
 def read(path: Path) -> dict[str, Context]:
-    """All contexts of a configuration file by name; empty if there is no file.
+    """Return all contexts of a configuration file by name; none if the file does not exist.
 
-    Raises:
-        UsageError: the file is not TOML, or has an unknown key or an invalid value; names the line.
-        Denied: the file cannot be read.
+    Raises UsageError, with the line number, if the file is not TOML or has an unknown key or an invalid value. Raises
+    Denied if it cannot be read.
     """
     try:
         return contexts_in(config_text(path), path)
@@ -115,12 +120,15 @@ def read(path: Path) -> dict[str, Context]:
 
 
 def contexts_in(text: str, path: Path) -> dict[str, Context]:
-    """The contexts of a file with this text; raises UsageError as `read` does, without the line."""
+    """Parse and validate the text of a configuration file, and return its contexts by name.
+
+    Raises UsageError as `read` does, but without the line number.
+    """
     document = toml_document(text, str(path), Decimal)
-    refuse_unknown(document, _TOP, f"{path}: ")
+    refuse_unknown(document, _TOP_LEVEL_KEYS, f"{path}: ")
     tables = table(document.get("context", {}), f"{path}: context", path)
-    found = {name: context_from(name, raw, path) for name, raw in tables.items()}
-    _ui(document, path)
+    contexts = {name: context_from(name, raw, path) for name, raw in tables.items()}
+    _parse_ui(document, path)
     default = document.get("default_context")
     if default == LAB:
         raise UsageError(
@@ -128,47 +136,45 @@ def contexts_in(text: str, path: Path) -> dict[str, Context]:
         )
     if default is not None and not isinstance(default, str):
         raise UsageError(f"{path}: default_context", "not a string", "hsmctl config use-context NAME")
-    if default is not None and default not in found:
-        raise UsageError(f"{path}: default_context", f"no context {default}", nearest(str(default), found))
-    return found
+    if default is not None and default not in contexts:
+        raise UsageError(f"{path}: default_context", f"no context {default}", nearest(str(default), contexts))
+    return contexts
 
 
 def read_ui(path: Path) -> Ui:
-    """The settings of the terminal UI in a configuration file.
+    """Return the settings of the terminal UI from a configuration file.
 
-    Raises:
-        UsageError: the file has an unknown key or an invalid value.
-        Denied: the file cannot be read.
+    Raises UsageError for an unknown key or an invalid value, and Denied if the file cannot be read.
     """
-    return _ui(_document(path), path)
+    return _parse_ui(_document(path), path)
 
 
-def _ui(document: Mapping[str, Any], path: Path) -> Ui:
+def _parse_ui(document: Mapping[str, Any], path: Path) -> Ui:
     what = f"{path}: ui"
     return Ui(**ui_values(table(document.get("ui", {}), what, path), what, path))
 
 
 def _configured(name: str | None, path: Path) -> Context:
-    """The named context, else the default context, else an empty one."""
-    known = read(path)
-    wanted = name or _document(path).get("default_context")
-    if wanted is None:
+    """Return the named context; without a name the default context, or else an empty one."""
+    contexts = read(path)
+    selected_name = name or _document(path).get("default_context")
+    if selected_name is None:
         return Context()
-    if wanted not in known:
-        why = f"contexts in {path}: {', '.join(known) or 'none'}" if path.exists() else f"{path} does not exist"
-        raise UsageError(f"no context {wanted}", why, nearest(wanted, known) or "hsmctl config setup")
-    return known[wanted]
+    if selected_name not in contexts:
+        why = f"contexts in {path}: {', '.join(contexts) or 'none'}" if path.exists() else f"{path} does not exist"
+        raise UsageError(f"no context {selected_name}", why, nearest(selected_name, contexts) or "hsmctl config setup")
+    return contexts[selected_name]
 
 
 def _with_endpoint(context: Context, environ: Mapping[str, str]) -> Context:
-    """The context with the endpoint that the AWS SDK would read from the environment, so that it can be checked."""
+    """Add the endpoint that the AWS SDK would take from the environment, so that it can be checked."""
     if context.endpoint_url or environ.get("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "").lower() == "true":
         return context
     return replace(context, endpoint_url=environ.get("AWS_ENDPOINT_URL") or None)
 
 
 def _with_state(context: Context, environ: Mapping[str, str]) -> Context:
-    """The context with the shared state of the environment; it cannot replace one that the context names."""
+    """Add the shared state that HSMCTL_SHARED_STATE names. It must not differ from the context's own."""
     if not (text := environ.get("HSMCTL_SHARED_STATE")):
         return context
     from hsmctl.base.state_url import state_url
@@ -180,7 +186,7 @@ def _with_state(context: Context, environ: Mapping[str, str]) -> Context:
     return replace(context, state=url)
 
 
-def _named_path(environ: Mapping[str, str], name: str) -> Path | None:
+def _path_from_variable(environ: Mapping[str, str], name: str) -> Path | None:
     if environ.get(name):
         return at_home(environ[name]).absolute()
     return None
@@ -195,20 +201,18 @@ def _platform_folder(kind: str) -> Path:
 
 
 def _document(path: Path) -> dict[str, Any]:
-    """The file as TOML; empty if it is not there."""
+    """Return the parsed TOML of the file; empty if the file does not exist."""
     return toml_document(config_text(path), str(path), Decimal)
 
 
 def config_text(path: Path) -> str:
-    """The text of a configuration file; empty if it is not there.
+    """Return the text of a configuration file; empty if it does not exist.
 
-    Raises:
-        UsageError: it is too large, or not text.
-        Denied: it cannot be read.
+    Raises UsageError if it is too large or not text, and Denied if it cannot be read.
     """
     try:
         if path.is_fifo():
-            return _piped(path)
+            return _read_pipe(path)
         return read_text(path)
     except (FileNotFoundError, NotADirectoryError):
         return ""
@@ -217,18 +221,21 @@ def config_text(path: Path) -> str:
 
 
 @cache
-def _piped(path: Path) -> str:
-    """The text of a pipe, such as `HSMCTL_CONFIG=<(sops -d config.toml)`, which can be read only once."""
+def _read_pipe(path: Path) -> str:
+    """Read and cache a pipe, such as `HSMCTL_CONFIG=<(sops -d config.toml)`, which can be read only once."""
     return read_text(path)
 
 
 def context_from(name: str, raw: object, path: Path) -> Context:
-    """One context; its keys are the fields of Context, and the lab has a file with its secret access key."""
+    """Validate the TOML table of one context, and return it as a `Context`.
+
+    The keys are the fields of `Context`, except that the lab names a file with its secret access key.
+    """
     what = f"{path}: context.{name}"
-    found = table(raw, what, path)
-    if (name == LAB) != (found.get("kind", "aws") == "lab"):
+    context_table = table(raw, what, path)
+    if (name == LAB) != (context_table.get("kind", "aws") == "lab"):
         raise UsageError(what, "the name lab and kind = lab are reserved for hsmctl lab up", "use another name")
-    values = context_values(found, what, path, of_lab=name == LAB)
+    values = context_values(context_table, what, path, of_lab=name == LAB)
     if "secret_access_key_file" in values:
         values["secret_access_key"] = values.pop("secret_access_key_file")
     return Context(name=name, **values)

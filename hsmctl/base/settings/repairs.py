@@ -1,4 +1,7 @@
-"""Hints about a setting that may be missing or may be wrong: one that is there is not advised again."""
+"""Chooses the hint for a customer CA certificate that cannot be used.
+
+If the setting `customer_ca` is missing, the hint is to set it. If it is set, the file must be corrected instead.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Changes values in a TOML text, and leaves every other line as it is.
+"""Changes values in a TOML text and leaves every other line as it is, for `editor.py`.
 
-tomlkit reads and changes one statement at a time. On a whole document it would drop the comments of what it deletes,
-and put a new key below the comment that belongs to the next section.
+The text is split into *statements*: a table header, a key with its value, or a blank or comment line. tomlkit reads and
+changes one statement at a time. On a whole document it would drop the comments of what it deletes, and put a new key
+below the comment that belongs to the next section.
 """
 
 from __future__ import annotations
@@ -33,8 +34,9 @@ class _Statement:
 
     text: str
     section: KeyPath
-    """The header above it, or its own."""
+    """The path of the table that the statement is in; for a header, that of the table it opens."""
     key: tuple[str, ...] = ()
+    """The parts of the dotted key that it assigns; empty for a header, a comment or a blank line."""
     is_header: bool = False
 
     @property
@@ -58,13 +60,13 @@ class TomlText:
         self._line_end = _first_line_end(text) or "\n"
 
     def document(self) -> dict[str, Any]:
-        """What the text means now."""
+        """Parse the text with the changes so far."""
         return tomllib.loads(_with_line_ends(self.text, "\n"))
 
     def put(self, path: KeyPath, value: object) -> None:
         """Set a value. A new key goes after the others of the nearest table above it."""
         statements = self._statements()
-        if (index := _holder(statements, path)) is not None:
+        if (index := _find_assignment(statements, path)) is not None:
             self._change_within(statements, index, path, value)
             return
         if any(_is_within(statement.path, path) for statement in statements):
@@ -89,7 +91,7 @@ class TomlText:
     def add_section(self, path: KeyPath, values: Mapping[str, object]) -> None:
         """Add a table, or the next one of a list, after the sections that are most closely related to it."""
         statements = self._statements()
-        if (index := _holder(statements, path)) is not None:
+        if (index := _find_assignment(statements, path)) is not None:
             self._change_within(statements, index, path, values)
             return
         name = tomlkit.key([part for part in path if isinstance(part, str)]).as_string()
@@ -105,7 +107,7 @@ class TomlText:
     def remove(self, path: KeyPath) -> None:
         """Remove a value or a table; its comments stay."""
         statements = self._statements()
-        index = _holder(statements, path)
+        index = _find_assignment(statements, path)
         if index is not None and statements[index].path != path:
             self._change_within(statements, index, path, None)
             return
@@ -118,13 +120,16 @@ class TomlText:
         self.text = "".join(texts)
 
     def rename(self, path: KeyPath, name: str) -> bool:
-        """Give a table another last key where it stands; False, and no change, unless only headers name it."""
+        """Change the last key of a table's path to `name`, by rewriting its headers in place.
+
+        Returns False and changes nothing if a dotted key or an inline table also defines the table.
+        """
         statements = self._statements()
         if any(
             _is_within(statement.path, path) and not _is_within(statement.section, path) for statement in statements
         ):
             return False
-        if _holder(statements, path) is not None:
+        if _find_assignment(statements, path) is not None:
             return False
         texts = []
         for statement in statements:
@@ -161,7 +166,7 @@ class TomlText:
         section: KeyPath = ()
         lengths: Counter[KeyPath] = Counter()
         for text in _statement_texts(self.text):
-            keys, is_list = _keys(text)
+            keys, is_list = _parse_keys(text)
             if text.lstrip().startswith("["):
                 section = _header_path(keys, lengths, is_list=is_list)
                 statements.append(_Statement(text, section, is_header=True))
@@ -176,7 +181,7 @@ def comments(text: str) -> list[str]:
 
 
 def _statement_texts(text: str) -> Iterator[str]:
-    """A statement ends with the first line after which it can be parsed."""
+    """Split a text into statements. Each ends with the first line after which it can be parsed."""
     statement = ""
     for line in _LINE.findall(text):
         may_end = not statement or any(mark in line for mark in ("]", "}", '"""', "'''"))
@@ -195,8 +200,8 @@ def _is_toml(text: str) -> bool:
 
 
 @lru_cache(maxsize=4096)
-def _keys(statement: str) -> tuple[tuple[str, ...], bool]:
-    """The parts of its dotted key or header, and whether it is the header of a table in a list."""
+def _parse_keys(statement: str) -> tuple[tuple[str, ...], bool]:
+    """Return the parts of a statement's dotted key or header, and whether it is a `[[header]]`."""
     keys = []
     item: Any = tomlkit.parse(_with_line_ends(statement, "\n"))
     while isinstance(item, tomlkit.TOMLDocument | Table) and item:
@@ -207,7 +212,12 @@ def _keys(statement: str) -> tuple[tuple[str, ...], bool]:
 
 
 def _header_path(keys: Sequence[str], lengths: Counter[KeyPath], *, is_list: bool) -> KeyPath:
-    """A header means the last table of every list on its way; `lengths` counts the tables of the lists."""
+    """Return the path of a header, with the index of the latest table after each array of tables.
+
+    Args:
+        lengths: The number of tables so far in each array. It is updated here.
+        is_list: Whether this is a `[[header]]`, which adds a table to its array.
+    """
     path: KeyPath = ()
     for depth, key in enumerate(keys, 1):
         path = (*path, key)
@@ -223,11 +233,12 @@ def _is_within(path: KeyPath, outer: KeyPath) -> bool:
 
 
 def _shared_depth(path: KeyPath, other: KeyPath) -> int:
+    """Return the length of the common prefix of two paths."""
     return max(depth for depth in range(len(other) + 1) if _is_within(path, other[:depth]))
 
 
-def _holder(statements: Sequence[_Statement], path: KeyPath) -> int | None:
-    """The statement whose value is, or contains, the value at this path."""
+def _find_assignment(statements: Sequence[_Statement], path: KeyPath) -> int | None:
+    """Return the index of the statement whose value is or contains the value at `path`, or None."""
     for index, statement in enumerate(statements):
         if statement.key and _is_within(path, statement.path):
             return index
@@ -235,14 +246,14 @@ def _holder(statements: Sequence[_Statement], path: KeyPath) -> int | None:
 
 
 def _defined_depth(statement: _Statement, table: KeyPath) -> int:
-    """How many keys on the way to a table the statement defines, as a header or by a dotted key."""
+    """Return how many leading keys of the path `table` the statement defines, by header or dotted key."""
     if not _is_within(table, statement.section):
         return 0
     return _shared_depth(statement.path, table)
 
 
 def _end_of_title(statements: Sequence[_Statement]) -> int:
-    """Where the comments at the top end, unless they belong to the header below them."""
+    """Return the index after the comments at the top of the file; 0 if they belong to a header."""
     for index, statement in enumerate(statements):
         if statement.is_header:
             return 0
@@ -252,7 +263,10 @@ def _end_of_title(statements: Sequence[_Statement]) -> int:
 
 
 def _end_of_relatives(statements: Sequence[_Statement], path: KeyPath) -> int:
-    """Where the last section ends that shares the most keys with this path; comments above a header belong to it."""
+    """Return the index after the last section that shares the longest prefix with `path`.
+
+    Comments directly above the next header belong to that header.
+    """
     if not statements:
         return 0
     _, last = max((_shared_depth(statement.path, path), index) for index, statement in enumerate(statements))
@@ -265,6 +279,7 @@ def _end_of_relatives(statements: Sequence[_Statement], path: KeyPath) -> int:
 
 
 def _change_item(container: Any, path: KeyPath, value: object) -> None:  # noqa: ANN401 - any item of tomlkit
+    """Set the value at `path` in a tomlkit container, creating what is missing. None deletes it."""
     key, *rest = path
     exists = key < len(container) if isinstance(key, int) else key in container
     if rest and exists:
@@ -282,7 +297,7 @@ def _change_item(container: Any, path: KeyPath, value: object) -> None:  # noqa:
 
 
 def _change_list(array: Array, elements: list[object]) -> None:
-    """Elements that stay keep their lines and comments."""
+    """Change an array to hold `elements`. Those that stay keep their lines and comments."""
     for index in reversed(range(len(array))):
         if index >= len(elements) or array[index] not in elements:
             del array[index]
@@ -293,19 +308,19 @@ def _change_list(array: Array, elements: list[object]) -> None:
 
 
 def _item(value: object) -> Item:
-    return tomlkit.value(_inline(value))
+    return tomlkit.value(_format_inline(value))
 
 
 def _assignment(key: KeyPath, value: object) -> str:
-    return f"{tomlkit.key([str(part) for part in key]).as_string()} = {_inline(value)}"
+    return f"{tomlkit.key([str(part) for part in key]).as_string()} = {_format_inline(value)}"
 
 
-def _inline(value: Any) -> str:  # noqa: ANN401 - any value of TOML
-    """A value on one line, spaced as the manual writes it."""
+def _format_inline(value: Any) -> str:  # noqa: ANN401 - any value of TOML
+    """Format a value as TOML on one line, spaced as the manual writes it."""
     if isinstance(value, Mapping):
         return "{ " + ", ".join(_assignment((key,), inner) for key, inner in value.items()) + " }"
     if isinstance(value, list):
-        return "[" + ", ".join(map(_inline, value)) + "]"
+        return "[" + ", ".join(map(_format_inline, value)) + "]"
     return str(tomlkit.item(value).as_string())
 
 

@@ -1,4 +1,8 @@
-"""Converts a value as it is typed after `config set` into the value that the file holds."""
+"""Converts between a value as it is typed after `config set` and the TOML value in the configuration file.
+
+"Typed" here means entered on the command line, where everything is a string: `a,b` becomes a list, and `file:PATH`
+becomes the table of a password's source. The key's type in `keys.py` selects the parser.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +26,9 @@ _FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "o
 
 
 def typed_value(key: Key, text: str) -> object:
-    """Return the value for the file. No error repeats the text, which could be a password.
+    """Convert the text that was typed for a key to its TOML value.
 
-    Raises:
-        UsageError: the key takes no value, or not this one.
+    Raises UsageError if the key takes no value, or not this one. No error repeats the text, which could be a password.
     """
     if key.kind not in _READERS:
         raise unknown_key(key)
@@ -33,8 +36,8 @@ def typed_value(key: Key, text: str) -> object:
         if word in BLANKS:
             raise UsageError(str(key), f"{word} is a placeholder", "replace it with your own value")
     if not f"{key}{text}".isprintable():
-        odd = lookalike(f"{key}{text}") or "a control character"
-        raise UsageError(str(key), f"it contains {odd}", "type it again without that character")
+        odd_character = lookalike(f"{key}{text}") or "a control character"
+        raise UsageError(str(key), f"it contains {odd_character}", "type it again without that character")
     if not text.strip() and key.kind not in (Kind.TEXTS, Kind.PATHS):
         raise UsageError(str(key), "the value is empty", "to remove the setting: " + config_unset(str(key)))
     try:
@@ -44,7 +47,11 @@ def typed_value(key: Key, text: str) -> object:
 
 
 def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]:
-    """Return the values as the file has them, as they would be typed: by dotted key. None is left out."""
+    """Flatten TOML values to dotted keys with the text that would be typed. None is left out.
+
+    Args:
+        above: The dotted name of the enclosing table, with its final dot.
+    """
     settings: dict[str, str] = {}
     for name, value in values.items():
         key = f"{above}{name}"
@@ -64,7 +71,7 @@ def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]
 
 
 def typed_source(source: Source) -> str:
-    """Return a source as it is typed."""
+    """Return the source of a secret as it is typed, such as `file:PATH`."""
     if source.kind is SourceKind.PROMPT:
         return source.kind
     if source.kind is SourceKind.COMMAND:
@@ -84,39 +91,39 @@ def unknown_key(key: Key) -> UsageError:
     return UsageError(str(key), "unknown key", hint)
 
 
-def _flag(text: str) -> bool:
+def _parse_flag(text: str) -> bool:
     if text.lower() not in _FLAGS:
         raise ValueError("not true or false", "write true or false")
     return _FLAGS[text.lower()]
 
 
-def _whole_number(text: str) -> int:
+def _parse_whole_number(text: str) -> int:
     if not re.fullmatch(r"[0-9]{1,20}|0x[0-9a-fA-F]{1,16}", text):
         raise ValueError("not a whole number", "write only digits")
     return int(text, 16 if text.startswith("0x") else 10)
 
 
-def _price(text: str) -> float:
+def _parse_price(text: str) -> float:
     if not re.fullmatch(r"[0-9]{1,6}(\.[0-9]{1,6})?", text):
         raise ValueError("not an amount in USD", "write it like 1.60")
     return float(text)
 
 
-def _date(text: str) -> date:
+def _parse_date(text: str) -> date:
     try:
         return date.fromisoformat(text)
     except ValueError:
         raise ValueError("not a date", "write it like 2027-03-31") from None
 
 
-def _texts(text: str) -> list[str]:
+def _parse_list(text: str) -> list[str]:
     if text.startswith("["):
-        return _array(text)
+        return _parse_toml_array(text)
     return list(dict.fromkeys(word.strip() for word in text.split(",") if word.strip()))
 
 
-def _array(text: str) -> list[str]:
-    """Return a list as the file has it, for elements with commas."""
+def _parse_toml_array(text: str) -> list[str]:
+    """Parse a list in TOML syntax, which allows commas within elements."""
     try:
         elements = toml_document(f"list = {text}", "list")["list"]
     except UsageError:
@@ -126,9 +133,9 @@ def _array(text: str) -> list[str]:
     return elements
 
 
-def _command(text: str) -> list[str]:
+def _parse_command(text: str) -> list[str]:
     if text.startswith("["):
-        return _array(text)
+        return _parse_toml_array(text)
     try:
         return shlex.split(text)
     except ValueError:
@@ -136,35 +143,35 @@ def _command(text: str) -> list[str]:
 
 
 def _path(text: str) -> str:
-    """Convert a typed path, which starts at the current folder, for the file, where it would start at the file's."""
+    """Make a typed path absolute, because a relative path in the file would start at the file's folder."""
     if text.startswith("~"):
         return text
     return str(Path(text).absolute())
 
 
-def _key_place(text: str) -> str:
+def _parse_key_location(text: str) -> str:
     if text.startswith(URI_PREFIX):
         return text
     return _path(text)
 
 
-def _source(text: str) -> dict[str, object]:
-    kind, _, place = text.partition(":")
-    service, _, user = place.partition("/")
+def _parse_source(text: str) -> dict[str, object]:
+    kind, _, location = text.partition(":")
+    service, _, user = location.partition("/")
     if text == SourceKind.PROMPT:
         return {kind: True}
-    if place and kind in (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER):
-        return {kind: place}
-    if place and kind == SourceKind.FILE:
-        return {kind: _path(place)}
-    if place and kind == SourceKind.COMMAND:
-        return {kind: _command(place)}
-    if place and text.startswith(EXACT_PREFIX):
-        return {"command": _command(place), "exact": True}
+    if location and kind in (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER):
+        return {kind: location}
+    if location and kind == SourceKind.FILE:
+        return {kind: _path(location)}
+    if location and kind == SourceKind.COMMAND:
+        return {kind: _parse_command(location)}
+    if location and text.startswith(EXACT_PREFIX):
+        return {"command": _parse_command(location), "exact": True}
     if service and user and kind == SourceKind.KEYRING:
         return {kind: [service, user]}
-    if place.isdecimal() and kind == SourceKind.FD:
-        return {kind: _whole_number(place)}
+    if location.isdecimal() and kind == SourceKind.FD:
+        return {kind: _parse_whole_number(location)}
     raise ValueError("it takes the place of a password, never the password", f"write {SOURCE_FORMS}")
 
 
@@ -174,18 +181,18 @@ _READERS: Mapping[Kind, Callable[[str], object]] = {
     Kind.STATE_URL: str,
     Kind.CONTEXT_KIND: str,
     Kind.CLI_MODE: str,
-    Kind.TEXTS: _texts,
-    Kind.COMMAND: _command,
-    Kind.FLAG: _flag,
-    Kind.PORT: _whole_number,
-    Kind.SLOT: _whole_number,
-    Kind.HSM_COUNT: _whole_number,
-    Kind.PRICE: _price,
-    Kind.DATE: _date,
+    Kind.TEXTS: _parse_list,
+    Kind.COMMAND: _parse_command,
+    Kind.FLAG: _parse_flag,
+    Kind.PORT: _parse_whole_number,
+    Kind.SLOT: _parse_whole_number,
+    Kind.HSM_COUNT: _parse_whole_number,
+    Kind.PRICE: _parse_price,
+    Kind.DATE: _parse_date,
     Kind.PATH: _path,
     Kind.LIBRARY: _path,
-    Kind.PATHS: lambda text: [_path(word) for word in _texts(text)],
-    Kind.SOURCE: _source,
-    Kind.KEY_PLACE: _key_place,
+    Kind.PATHS: lambda text: [_path(word) for word in _parse_list(text)],
+    Kind.SOURCE: _parse_source,
+    Kind.KEY_PLACE: _parse_key_location,
 }
-"""Each raises ValueError with the reason and the fix."""
+"""The parser for each type of setting. Each raises ValueError with two arguments: the reason and the fix."""
