@@ -53,7 +53,7 @@ class EveryCheck(Service):
 
     def ask_passwords(self, names: Sequence[str]) -> None:
         """Ask for the passwords that are not stored, before threads start. `names` are clusters; empty for all."""
-        with suppress(Conflict, Denied, Unreachable):  # `look` reports why the clusters cannot be listed
+        with suppress(Conflict, Denied, Unreachable):  # `read_statuses` reports why the clusters cannot be listed
             for cluster in filter(_serves_clients, self.use(StatusChecks).clusters(names)):
                 if self._can_list_keys(cluster):
                     self.use(KeyListings).ask_passwords(cluster.cluster_id)
@@ -63,7 +63,7 @@ class EveryCheck(Service):
     ) -> tuple[ClusterStatus, ...]:
         """Return the status of every cluster, worst first. A check that fails or is late loses only its own result.
 
-        Raises HsmctlError if the clusters could not be listed; see `StatusChecks.look`.
+        Raises HsmctlError if the clusters could not be listed; see `StatusChecks.read_statuses`.
         """
         deadline = self.clock.monotonic() + options.seconds
         status_checks = self.use(StatusChecks)

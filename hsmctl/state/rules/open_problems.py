@@ -187,8 +187,13 @@ def compact(memory: Memory) -> Memory:
     return replace(memory, observations=tuple(kept_observations), check_times=check_times)
 
 
-def _replacement_key(look: Observation) -> object:
+def _replacement_key(observation: Observation) -> object:
     """Return a key that is equal for observations which replace each other. An operator's action is never replaced."""
-    if look.scope.method is Method.OPERATOR:
-        return look.position
-    return look.scope.method, look.scope.subjects, bool(look.verdict), frozenset(look.details)
+    if observation.scope.method is Method.OPERATOR:
+        return observation.position
+    return (
+        observation.scope.method,
+        observation.scope.subjects,
+        bool(observation.verdict),
+        frozenset(observation.details),
+    )
