@@ -1,7 +1,9 @@
-"""Checks new keys: their names must be free, and their rights those that were asked for.
+"""Checks around the creation of a key: its name must be free, and it must get no more rights than requested.
 
-Tokens ignore parts of a template: NSS permits all uses of an unwrapped RSA key, and openCryptoki makes every unwrapped
-key extractable and not sensitive.
+*Rights* are the boolean attributes that allow something, such as sign or extractable. Tokens ignore parts of a
+template: NSS permits all uses of an unwrapped RSA key, and openCryptoki makes every unwrapped key extractable and not
+sensitive. The services that generate, import, unwrap or copy keys therefore pass each new key to
+`remove_excess_rights`.
 """
 
 from __future__ import annotations
@@ -20,14 +22,13 @@ from hsmctl.token.rules.key import Identity, Key, KeySpec, ObjectClass
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 
-_REMOVE = "do not use it; " + Command("key list", cluster=SAME_CLUSTER) + " shows it"
+_DO_NOT_USE_HINT = "do not use it; " + Command("key list", cluster=SAME_CLUSTER) + " shows it"
 
 
 def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bool = True) -> Key:
-    """Return the new key as the token lists it, after every right that `wanted` denies was taken away.
+    """Remove every right that the template `wanted` denies from a new key, and return the updated key.
 
-    Raises:
-        Conflict: The token keeps such a right. The key is deleted, unless `delete` is false.
+    Raises Conflict if the token keeps such a right. The key is then deleted, unless `delete` is false.
     """
     # Templates of public keys do not name CKA_DERIVE. NSS sets it; it is harmless where it cannot be cleared.
     for name, value in excess_rights(key, {"derive": False, **wanted}).items():
@@ -40,7 +41,10 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
 
 
 def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete: bool = True) -> tuple[Key, ...]:
-    """Take denied rights away from a generated key; if one half of a pair keeps one, delete both."""
+    """Remove the rights that `spec` denies from a generated key or pair, and return the updated keys.
+
+    If one half of a pair keeps such a right, Conflict is raised, and with `delete` both halves are deleted.
+    """
     narrowed_keys = list(keys)
     for index, key in enumerate(keys):
         try:
@@ -51,16 +55,16 @@ def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete
             undeleted = [other for other in narrowed_keys if other is not key and not _try_delete(token, other)]
             if undeleted:
                 why = f"{error.why}; the {undeleted[0].identity.object_class} of the pair still exists"
-                raise Conflict(error.what, why, _REMOVE) from error
+                raise Conflict(error.what, why, _DO_NOT_USE_HINT) from error
             raise
     return tuple(narrowed_keys)
 
 
 def rejected(token: Token, key: Key, what: str, why: str, hint: str = "", *, delete: bool = True) -> Conflict:
-    """Delete a new object that is not as it should be; return the error, which says whether it is gone."""
+    """Delete a faulty new object if `delete` is set, and return an error that says whether it still exists."""
     if delete and _try_delete(token, key):
         return Conflict(what, f"{why}; the new object was deleted", hint or "use another cluster or token")
-    return Conflict(what, f"{why}; the object still exists", _REMOVE)
+    return Conflict(what, f"{why}; the object still exists", _DO_NOT_USE_HINT)
 
 
 def _try_delete(token: Token, key: Key) -> bool:
@@ -76,8 +80,7 @@ def check_name_is_free(
 ) -> None:
     """Reject a label or id that another object of the same class has: the two could not be told apart.
 
-    Raises:
-        Conflict: The label or id is already in use, or a missing key keeps the label.
+    Raises Conflict if the label or id is in use, or if a key that is missing on some HSMs has the label.
     """
     if wanted.allow_duplicate:
         return

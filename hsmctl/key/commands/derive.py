@@ -1,4 +1,8 @@
-"""`key derive`: a shared secret by ECDH, or a secret derived from a key by HKDF."""
+"""The command `key derive`: computes a shared secret with ECDH, or derives a secret from a key with HKDF.
+
+`KeyDerive` has the token compute the secret. This file checks the options, and either writes the secret to a file or,
+for HKDF with --label, has it stored as a new key and waits until every HSM lists that key.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +37,8 @@ from hsmctl.token.rules.key import Key, KeyKind
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS
 from hsmctl.token.rules.mechanism import Mechanism
 
-_BITS = 256
-_MOST_BITS = 8 * 255 * 20
+_DEFAULT_BITS = 256
+_MAX_BITS = 8 * 255 * 20
 """The longest HKDF output with the shortest hash (RFC 5869, 2.3)."""
 
 
@@ -43,14 +47,15 @@ class KeyDerived:
     """The derived secret: bytes in a file, or a new key."""
 
     key: str
-    """As it was typed."""
+    """The name of the base key, as the operator typed it."""
     algorithm: str
     written_to: str
-    """Empty if a key was created."""
+    """The output file; empty if a key was created instead."""
     bytes: int
     made: KeyRow | None = None
-    """The new key."""
+    """The new key; None if the secret was written to a file."""
     seen_on: tuple[str, ...] = ()
+    """The HSMs or token that listed the new key."""
     missing_on: tuple[str, ...] = ()
     """HSMs of the cluster that did not list the key in time, or could not be read."""
     coverage: Coverage | None = None
@@ -86,8 +91,8 @@ class _NewKeyOptions:
 @click.option("--info", default="", help="Context for HKDF; each value gives a different secret.")
 @click.option(
     "--bits",
-    type=click.IntRange(8, _MOST_BITS),
-    default=_BITS,
+    type=click.IntRange(8, _MAX_BITS),
+    default=_DEFAULT_BITS,
     show_default=True,
     help="Length of the HKDF secret in bits.",
 )
@@ -133,13 +138,15 @@ def derive_secret(
     if bool(peer) == bool(hkdf):
         raise UsageError("cannot choose a method", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
     method = "HKDF" if hkdf else "ECDH"
-    only_for(("HKDF",), method, {"--salt": salt, "--info": info, "--bits": bits != _BITS})
+    only_for(("HKDF",), method, {"--salt": salt, "--info": info, "--bits": bits != _DEFAULT_BITS})
     mechanism = Mechanism(
         name="HKDF_DERIVE", hash=hkdf or "", hkdf_salt=parse_hex("--salt", salt), info=os.fsencode(info)
     )
     if label and hkdf and not out:
-        new = _NewKeyOptions(label=label, key_id=key_id, kind=KeyKind(kind), purpose=purpose, break_glass=break_glass)
-        return _derive_key(session, choice, key, mechanism, bits, new)
+        key_options = _NewKeyOptions(
+            label=label, key_id=key_id, kind=KeyKind(kind), purpose=purpose, break_glass=break_glass
+        )
+        return _derive_key(session, choice, key, mechanism, bits, key_options)
     if out is None or label:
         raise UsageError(
             "cannot choose an output", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
@@ -152,7 +159,9 @@ def derive_secret(
         peer_key = KeyFormats().peer(read_all(peer, "public key", choice.seconds))
         secret = connection.use(KeyDerive).agree(replicas, name, peer_key, seconds=choice.seconds)
     else:
-        secret = connection.use(KeyDerive).expand(replicas, name, mechanism, _whole_bytes(bits), seconds=choice.seconds)
+        secret = connection.use(KeyDerive).expand(
+            replicas, name, mechanism, _bits_to_bytes(bits), seconds=choice.seconds
+        )
     algorithm = f"hkdf {hkdf}" if hkdf else "ecdh"
     written = write_pieces(key, algorithm, out, [secret], secret=True)
     document = KeyDerived(key=key, algorithm=written.algorithm, written_to=written.written_to, bytes=written.bytes)
@@ -165,7 +174,7 @@ def _derive_key(
 ) -> int:
     """Create a token key, and check that every HSM of the cluster lists it."""
     check_change_allowed(session, choice, new.break_glass)
-    wanted = ImportOptions(
+    import_options = ImportOptions(
         offers_duplicate=False,
         label=new.label.encode(errors="surrogateescape"),
         key_id=parse_id(new.key_id),
@@ -173,7 +182,13 @@ def _derive_key(
     )
     name = choice.key_name(key)
     new_key: Key = session.connection.use(KeyDerive).key(
-        choice.single_token(name.uri), name, mechanism, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
+        choice.single_token(name.uri),
+        name,
+        mechanism,
+        new.kind,
+        8 * _bits_to_bytes(bits),
+        import_options,
+        seconds=choice.seconds,
     )
     created = session.connection.use(Keys).wait_for_replicas(
         (new_key,), choice.whole_cluster(name.uri), seconds=choice.seconds
@@ -191,7 +206,7 @@ def _derive_key(
     return session.show(DERIVED, document, code=creation_exit_code(created))
 
 
-def _whole_bytes(bits: int) -> int:
+def _bits_to_bytes(bits: int) -> int:
     if bits % 8:
         raise UsageError(f"--bits {bits}", "the length must be a multiple of 8", f"--bits {bits - bits % 8 + 8}")
     return bits // 8

@@ -1,7 +1,7 @@
 """Builds the chain of a certificate from other certificates, and checks that chain (RFC 5280, 6.1).
 
 Issuers are found by verifying signatures, so the order of the input does not matter. `key issue` uses this to check its
-CA's chain, and the import and export of certificates to pick a certificate's issuers from a file or token.
+CA's chain, imports to pick a certificate's issuers from a file, and the integration checks for a server's chain.
 """
 
 from __future__ import annotations

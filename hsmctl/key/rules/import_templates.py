@@ -1,4 +1,8 @@
-"""The attributes that an imported object gets."""
+"""Builds the PKCS#11 templates of imported, unwrapped and derived objects from the operator's options.
+
+`Imported` is the parsed content of a file, and `ImportOptions` (`wanted`) holds the values of --label, --id, --for and
+--attr. Every use is set explicitly, so that the result does not depend on a token's defaults.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ KINDS: Mapping[int, KeyKind] = {
     0x40: KeyKind.ED25519,
     0x41: KeyKind.X25519,
 }
-"""Key type by CKK_*."""
+"""The key type for each CKK_* number."""
 KEY_TYPE_NUMBERS = {kind: number for number, kind in KINDS.items()}
 
 
@@ -38,19 +42,20 @@ class ImportOptions:
     label: bytes
     key_id: bytes
     purpose: Purpose | None = None
+    """The value of --for, which selects the uses; None for the default of the key's type."""
     attributes: Mapping[str, bool] | None = None
     extractable: bool = False
     allow_duplicate: bool = False
     offers_duplicate: bool = True
     """Whether the command has --allow-duplicate, so that a refusal may advise it."""
     access: KeyAccess = OWNER_ONLY
+    """The users and the quorum that the key gets on a cluster."""
 
 
 def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
-    """The attributes of an imported object: names, uses and whether it is extractable.
+    """Return the attributes that the options give a key: label, id, uses and protections.
 
-    Raises:
-        UsageError: The requested attributes contradict each other, or such an object cannot have them.
+    Raises UsageError if the requested attributes contradict each other, or such an object cannot have them.
     """
     half = HALVES[object_class]
     requested = attributes_for(kind, wanted.purpose, attributes_of_half(half, wanted.attributes or {})).get(half, {})
@@ -65,14 +70,14 @@ def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOp
 
 
 def public_template(public: Imported, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
-    """The public key that comes with an imported private key: the same names, and the matching uses."""
+    """Return the template of an imported private key's public key: the same label and id, and matching uses."""
     uses = attributes_for(KINDS[int(public.template["key_type"])], wanted.purpose)["public"]
     names: dict[str, bool | int | bytes] = {"label": wanted.label, "id": wanted.key_id}
     return {**public.template, **dict.fromkeys(POSSIBLE_USES[ObjectClass.PUBLIC], False), **uses, **names}
 
 
 def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
-    """All attributes of the new object; raises UsageError as `import_attributes` does."""
+    """Return the complete template of the new object; raise UsageError if the options do not fit it."""
     if wanted.access.users and imported.object_class not in (ObjectClass.SECRET, ObjectClass.PRIVATE):
         raise UsageError("--share-with", "every crypto user can use public keys and certificates", "omit it")
     if imported.object_class is ObjectClass.CERTIFICATE:
@@ -89,7 +94,10 @@ def import_template(imported: Imported, wanted: ImportOptions) -> dict[str, bool
 
 
 def certificate_templates(imported: Imported, wanted: ImportOptions) -> list[dict[str, bool | int | bytes]]:
-    """The certificates that come with a key: its own has the key's label and id, each issuer a numbered label."""
+    """Return the templates of the certificates that come with an import.
+
+    The first gets the key's label and id. Each issuer gets a numbered label and no id.
+    """
     templates = []
     for index, certificate in enumerate(imported.certificates):
         names = {"label": wanted.label, "id": wanted.key_id}
@@ -100,5 +108,5 @@ def certificate_templates(imported: Imported, wanted: ImportOptions) -> list[dic
 
 
 def issuer_label(label: bytes, number: int) -> bytes:
-    """The label of an issuer that is stored with the certificate of this label."""
+    """Return the label for the issuer at position `number` in the chain of the certificate `label`."""
     return b"%s-ca-%d" % (label, number)
