@@ -57,7 +57,7 @@ class BatchReader:
         statuses = self._connection.use(StatusChecks).judge(
             clusters, self._options, deadline, lambda cluster_id: self._backups_of(clusters_by_id[cluster_id])
         )
-        return {status.cluster.cluster_id: replace(status, facts=None) for status in statuses}
+        return {status.cluster.cluster_id: _without_time_series(status) for status in statuses}
 
     def _describe_clusters(self, ids: Sequence[str]) -> list[Cluster]:
         account = self._connection.account
@@ -82,3 +82,10 @@ class BatchReader:
 
     def _read_with_timeout(self, read: Callable[[], T]) -> T:
         return within(read, "CloudHSM", clock=self._clock, deadline=self._clock.monotonic() + self._options.seconds)
+
+
+def _without_time_series(status: ClusterStatus) -> ClusterStatus:
+    """Drop CloudWatch's data points: they take the most memory, and no exported metric is made from them later."""
+    if status.facts is None:
+        return status
+    return replace(status, facts=replace(status.facts, unhealthy=None, sessions=None, coverage=None))

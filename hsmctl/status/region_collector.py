@@ -136,11 +136,16 @@ class RegionCollector:
             ).start()
 
     def _run(self) -> None:
-        try:
-            while names := self._next_batch():
-                self._collect(names)
-        finally:
-            with self._changed:
+        """Read batches until nothing is requested. It ends with the lock held, so that no new request is missed."""
+        with self._changed:
+            try:
+                while names := self._next_batch():
+                    self._changed.release()
+                    try:
+                        self._collect(names)
+                    finally:
+                        self._changed.acquire()
+            finally:
                 self._running = False
                 self._results.clear()
 
@@ -234,7 +239,6 @@ class Pacing:
 
     def __init__(self, clock: Clock, rate: float) -> None:
         self._clock = clock
-        self._context = copy_context()  # with the time limit; requests for probes come on other threads
         self._gap = 1 / rate
         self._lock = Lock()
         self._free_at: dict[RequestQuota, float] = {}

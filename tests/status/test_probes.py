@@ -61,6 +61,11 @@ def test_a_batch_has_the_findings_of_status_for_fewer_requests():
     assert len(backups) == 3
 
 
+def test_a_probe_has_the_metrics_that_come_from_facts():
+    with probes(east=World()) as served:
+        assert "hsmctl_certificates_unread" in values(served, cluster=CLUSTER)
+
+
 def test_a_region_that_hangs_delays_no_other_and_stays_a_target():
     hung, free = World(), Event()
     hung.plane.clusters = lambda ids=(): (free.wait(), deny())

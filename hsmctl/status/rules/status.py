@@ -74,7 +74,7 @@ class ClusterStatus:
     hsm_counts: tuple[HsmCounts, ...] = ()
     """The latest counts of each HSM, without their history."""
     facts: Facts | None = None
-    """The facts that were judged; None if the caller has dropped them."""
+    """The facts that were judged; None for a status that was not derived from facts."""
 
     @property
     def severity(self) -> StatusSeverity:
