@@ -1,1 +1,6 @@
-"""The process that holds a PKCS#11 module and answers requests; only its operations need python-pkcs11."""
+"""The token agent: a separate process that loads a PKCS#11 library and answers hsmctl's requests.
+
+It runs on this machine (`__main__.py`), or on a client host, to which its source code is sent over SSH (`remote.py`).
+Logins, listings and proofs need only the standard library; most other operations need python-pkcs11. The package also
+has two other programs for client hosts, `host_packages.py` and `one_hsm.py`.
+"""

@@ -1,8 +1,11 @@
-"""`python -m hsmctl.agent MODULE [LOCK]`: serves one PKCS#11 module over frames on standard input and output.
+"""The local token agent, `python -m hsmctl.agent MODULE [LOCK]`, which serves one PKCS#11 library to hsmctl.
 
-A module can hang or crash, and is initialized once for a process, so it gets its own process. A PIN arrives only in a
-frame, and core dumps are off. SIGTERM ends the process after the current call into the module, never during it.
-LOCK is held while the module is SoftHSM, which destroys tokens if two processes log in to the same folder.
+A library (the module) can hang or crash, and is initialized once for each process, so hsmctl loads it in this child
+process. Requests and replies are frames, JSON with a length prefix, on standard input and output. A PIN arrives only in
+a frame, and core dumps are off. SIGTERM ends the process after the current call into the module, never during it.
+
+LOCK is a file that stays locked if the module is SoftHSM, which destroys tokens if two processes log in to the same
+folder.
 """
 
 from __future__ import annotations
@@ -24,9 +27,9 @@ from hsmctl.agent.operations import OPERATIONS
 
 
 def main(path: str, lock: str | None = None) -> None:
-    """Answer requests until standard input ends."""
+    """Load the library at `path`, and answer requests until standard input ends."""
     gc.freeze()  # collections during a listing would search the imported modules again and again
-    signal.signal(signal.SIGTERM, _leave)
+    signal.signal(signal.SIGTERM, _exit_on_signal)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     incoming = os.fdopen(os.dup(0), "rb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
@@ -34,10 +37,10 @@ def main(path: str, lock: str | None = None) -> None:
     def converse(module: Module) -> Conversation:
         return Conversation(module, version=__version__, operations=OPERATIONS, listings=LISTINGS)
 
-    answer_requests(incoming.read, reserve_output(), lambda: _start(path, lock), converse)
+    answer_requests(incoming.read, reserve_output(), lambda: _load_module(path, lock), converse)
 
 
-def _start(path: str, lock: str | None) -> Module:
+def _load_module(path: str, lock: str | None) -> Module:
     """Load and initialize the module. If a call hangs, the lock is kept even after the parent has ended."""
     module = Module(path, os.environ.get(PARAMETERS, ""))
     if lock:
@@ -46,7 +49,7 @@ def _start(path: str, lock: str | None) -> Module:
     return module
 
 
-def _leave(_signal: int, _frame: FrameType | None) -> None:
+def _exit_on_signal(_signal: int, _frame: FrameType | None) -> None:
     """Exit cleanly. Python runs this handler between two calls into the module."""
     sys.exit()
 

@@ -1,4 +1,8 @@
-"""How the agent is started on a client host."""
+"""The bootstrap program that starts the token agent on a client host, where hsmctl is not installed.
+
+`token/io/remote_agent.py` runs `BOOT` over SSH. It reads a line of JSON that lists the names and sizes of some modules,
+loads their source code from standard input into memory, and calls `main` of the last one.
+"""
 
 BOOT = """
 import json, sys, types

@@ -1,16 +1,18 @@
-"""The C interface of PKCS#11: its functions, its return values, and the calls that python-pkcs11 cannot make.
+"""Calls the C interface of a PKCS#11 library through ctypes, and names its functions and return values (CKR_*).
 
-python-pkcs11 does every key operation, except for these, which call `DirectCalls`:
+This is the lowest layer of the token agent, the process that loads a library for hsmctl. Key operations normally go
+through python-pkcs11. The following use `DirectCalls` instead, for these reasons:
 
-- AES-GCM encryption and key wrapping. It asks for the output's length first, and NSS leaves out the tag or the padding.
-- Signatures and MACs in parts. It needs all parts within one call, and they arrive in separate requests.
-- C_GetMechanismInfo. It passes uninitialized memory, and SoftHSM only adds its flags to what is there.
-- C_Initialize. It requests no locks and passes no parameters.
-- The login, listings, proofs and a token's description. They also run on client hosts that do not have it, and it
-  lists three times slower.
-- Searching, reading public values, and creating or destroying a certificate. It reads each object that it finds or
-  creates up to twenty times, and CloudHSM answers 10 reads of certificates in a second.
-- `key bench`. It signs a sixth slower than C with P-256.
+- AES-GCM encryption and key wrapping: python-pkcs11 asks for the output's length first, and NSS then leaves out the
+  tag or the padding.
+- Signatures and MACs in parts: python-pkcs11 needs all parts within one call, but they arrive in separate requests.
+- C_GetMechanismInfo: python-pkcs11 passes uninitialized memory, and SoftHSM only adds its flags to what is there.
+- C_Initialize: python-pkcs11 requests no locks and passes no parameters.
+- The login, listings, proofs and a token's description: they also run on client hosts without python-pkcs11, which
+  also lists three times slower.
+- Searching, reading public values, and creating or destroying a certificate: python-pkcs11 reads each object that it
+  finds or creates up to twenty times, and CloudHSM answers only 10 reads of certificates in a second.
+- `key bench`: with P-256, python-pkcs11 signs a sixth slower than C.
 
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """
@@ -30,7 +32,10 @@ _SLACK = 8192
 
 
 class Refused(Exception):
-    """An error of the module or the conversation. `ckr` names the return value; empty if no module was called."""
+    """An error from the library, or a request that the agent rejects.
+
+    `ckr` is the name of a PKCS#11 return value, or empty if none applies. `what` is the message.
+    """
 
     def __init__(self, ckr: str, what: str) -> None:
         super().__init__(f"{what} ({ckr})" if ckr else what)
@@ -38,7 +43,7 @@ class Refused(Exception):
         self.what = what
 
     def reply(self, number: object) -> dict[str, object]:
-        """The error reply to request `number`."""
+        """Return the error reply to the request whose id is `number`."""
         return {"id": number, "error": {"ckr": self.ckr, "what": self.what}}
 
 
@@ -47,38 +52,44 @@ class DirectCalls:
 
     def __init__(self, path: str) -> None:
         """Load the library; raises Refused if that fails."""
-        function = ctypes.CFUNCTYPE(WORD)
+        prototype = ctypes.CFUNCTYPE(WORD)
         self.table = ctypes.POINTER(ctypes.c_void_p)()
         try:
             ctypes.CDLL(path).C_GetFunctionList(ctypes.byref(self.table))
-            made = {name: function(self.table[index]) for name, index in FUNCTIONS.items()}
+            functions = {name: prototype(self.table[index]) for name, index in FUNCTIONS.items()}
         except (OSError, AttributeError, ValueError) as error:
             raise Refused(NOT_LOADED, f"cannot load {path}: {error}") from error
-        made["C_GetAttributeValue"].argtypes = (WORD, WORD, ctypes.c_void_p, WORD)
-        self.functions: dict[str, Callable[..., int]] = {**made}
+        functions["C_GetAttributeValue"].argtypes = (WORD, WORD, ctypes.c_void_p, WORD)
+        self.functions: dict[str, Callable[..., int]] = {**functions}
 
     def call(self, name: str, *arguments: object, expected: tuple[int, ...] = (0,)) -> int:
-        """Call a function, with numbers as CK_ULONG, and return one of the expected values."""
+        """Call a function by its name, with integers as CK_ULONG, and return its value, one of `expected`."""
         value = self.functions[name](*[WORD(value) if isinstance(value, int) else value for value in arguments])
         if value not in expected:
             raise Refused(ckr_name(value), f"{name} failed")
         return value
 
     def output(self, name: str, *arguments: object, least: int = 0) -> bytes:
-        """Call a function whose last arguments are a buffer and its length, without asking for the length first."""
+        """Call a function whose last arguments are an output buffer and its length, and return the output.
+
+        The length is not asked for first; the call is repeated only if the buffer was too small.
+
+        Args:
+            least: The expected size of the output; the buffer gets `_SLACK` bytes more.
+        """
         length = WORD(least + _SLACK)
         while True:
-            room = ctypes.create_string_buffer(length.value)
+            buffer = ctypes.create_string_buffer(length.value)
             try:
-                self.call(name, *arguments, room, ctypes.byref(length))
+                self.call(name, *arguments, buffer, ctypes.byref(length))
             except Refused as refused:
-                if refused.ckr != "CKR_BUFFER_TOO_SMALL" or length.value <= len(room):
+                if refused.ckr != "CKR_BUFFER_TOO_SMALL" or length.value <= len(buffer):
                     raise
             else:
-                return room.raw[: length.value]
+                return buffer.raw[: length.value]
 
     def find(self, session: int, attributes: Mapping[int, bytes]) -> list[int]:
-        """The handles of all objects with these attributes, from one search, which is always finished."""
+        """Return the handles of all objects with these attributes. The search is finalized even after an error."""
         page = (WORD * 1000)()
         count = WORD(1)
         handles: list[int] = []
@@ -93,9 +104,9 @@ class DirectCalls:
 
     def create_certificate(self, session: int, attributes: Mapping[int, bytes]) -> int:
         """Create a certificate, and return its handle."""
-        made = WORD()
-        self._write_certificate("C_CreateObject", session, _template(attributes), len(attributes), ctypes.byref(made))
-        return made.value
+        handle = WORD()
+        self._write_certificate("C_CreateObject", session, _template(attributes), len(attributes), ctypes.byref(handle))
+        return handle.value
 
     def change_certificate(self, session: int, handle: int, attributes: Mapping[int, bytes]) -> None:
         """Set attributes of a certificate."""
@@ -106,7 +117,10 @@ class DirectCalls:
         self._write_certificate("C_DestroyObject", session, handle)
 
     def _write_certificate(self, name: str, *arguments: object) -> None:
-        """CloudHSM takes one write in a second for each HSM; before SDK 5.18 its library does not retry."""
+        """Call a function that changes a certificate, and retry once after a second if it fails.
+
+        CloudHSM accepts one such write in a second for each HSM, and before SDK 5.18 its library does not retry.
+        """
         if self.call(name, *arguments, expected=(0, RETURN_VALUES["FUNCTION_FAILED"])):
             time.sleep(1.1)
             self.call(name, *arguments)
@@ -117,7 +131,7 @@ class DirectCalls:
         return self.output("C_Encrypt", session, data, len(data), least=len(data))
 
     def wrap(self, session: int, mechanism: object, by: int, key: int) -> bytes:
-        """Wrap a key."""
+        """Wrap the key with the handle `key` under the key with the handle `by`."""
         return self.output("C_WrapKey", session, mechanism, by, key)
 
     def begin_parts(self, session: int, mechanism: object, key: int, *, verifying: bool) -> None:
@@ -129,24 +143,24 @@ class DirectCalls:
         self.call("C_VerifyUpdate" if verifying else "C_SignUpdate", session, data, len(data))
 
     def sign_parts(self, session: int) -> bytes:
-        """The signature or MAC of all parts."""
+        """Return the signature or MAC of all parts."""
         return self.output("C_SignFinal", session)
 
     def verify_parts(self, session: int, signature: bytes) -> bool:
-        """Whether this is the signature or MAC of all parts."""
+        """Return whether this is the signature or MAC of all parts."""
         verdicts = tuple(RETURN_VALUES[name] for name in ("OK", "SIGNATURE_INVALID", "SIGNATURE_LEN_RANGE"))
         return not self.call("C_VerifyFinal", session, signature, len(signature), expected=verdicts)
 
     def mechanisms(self, slot_id: int) -> set[int]:
-        """The mechanisms that a token lists."""
+        """Return the numbers of the mechanisms that a token lists."""
         count = WORD()
         self.call("C_GetMechanismList", slot_id, None, ctypes.byref(count))
-        listed = (WORD * count.value)()
-        self.call("C_GetMechanismList", slot_id, listed, ctypes.byref(count))
-        return set(listed[: count.value])
+        mechanism_list = (WORD * count.value)()
+        self.call("C_GetMechanismList", slot_id, mechanism_list, ctypes.byref(count))
+        return set(mechanism_list[: count.value])
 
     def mechanism_info(self, slot_id: int, mechanism: int) -> list[int]:
-        """The smallest and the largest key size of a mechanism, and its flags."""
+        """Return the smallest and the largest key size of a mechanism, and its flags."""
         info = (WORD * 3)()
         self.call("C_GetMechanismInfo", slot_id, mechanism, info)
         return list(info)
@@ -159,17 +173,18 @@ class _Attribute(ctypes.Structure):
 
 
 def _template(attributes: Mapping[int, bytes]) -> object:
+    """Return the attributes as a C array of CK_ATTRIBUTE."""
     return (_Attribute * len(attributes))(*(_Attribute(code, value, len(value)) for code, value in attributes.items()))
 
 
 def numbers(text: str) -> dict[str, int]:
-    """Parse pairs of a name and a hexadecimal number."""
+    """Parse a table of alternating names and hexadecimal numbers into a dictionary."""
     words = text.split()
     return {words[index]: int(words[index + 1], 16) for index in range(0, len(words), 2)}
 
 
 def ckr_name(value: int) -> str:
-    """The name of a return value (PKCS#11 3.2, CKR_*), or its number if this table has no name for it."""
+    """Return the name of a return value of PKCS#11 3.2; an unknown one is `CKR_` and its hexadecimal number."""
     return f"CKR_{_NAMES.get(value, f'0x{value:08X}')}"
 
 
@@ -213,5 +228,5 @@ RETURN_VALUES = numbers("""
     SESSION_ASYNC_NOT_SUPPORTED 205 SEED_RANDOM_REQUIRED 206 OPERATION_NOT_VALIDATED 207 TOKEN_NOT_INITIALIZED 208
     PARAMETER_SET_NOT_SUPPORTED 209
 """)
-"""CKR_* without the prefix."""
+"""The return values CKR_* by their names without the prefix."""
 _NAMES = {value: name for name, value in RETURN_VALUES.items()}

@@ -1,6 +1,11 @@
-"""A PKCS#11 module behind frames: greeting, login, and the loop that answers requests.
+"""The server side of the protocol between hsmctl and a token agent, the process that holds a PKCS#11 library.
 
-Python 3.9 and the standard library only: this file is sent to client hosts. Operations and listings are passed in.
+A `Conversation` is one connection: a greeting with the version, a login to one token, then one request at a time. A
+request names an operation, which has one reply, or a listing, which sends objects in several batches. `serve` reads and
+writes the messages as frames (see `frame.py`). The local agent, the agent on a client host and the emulated HSMs each
+pass in their own operations and listings.
+
+Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
 from __future__ import annotations
@@ -24,7 +29,7 @@ class Conversation:
     """One connection to one token: a greeting, a login, then one request at a time."""
 
     module: Module
-    """Initialized, and shared by all conversations of the process."""
+    """The initialized PKCS#11 library, which all conversations of the process share."""
     version: str
     """The version of hsmctl; the other side must have the same."""
     operations: Mapping[str, TokenOperation] = field(default_factory=dict)
@@ -38,9 +43,9 @@ class Conversation:
     lock: AbstractContextManager[Any] = field(default_factory=nullcontext)
     """Held during every call into the module, and only then; it is acquired many times."""
     hsm_id: str | None = None
-    """The HSM's id, if this is an HSM."""
+    """The id that the greeting reports if an emulated HSM answers; otherwise None."""
     on_request: Callable[[Mapping[str, Any]], None] = lambda _request: None
-    """Sees each request before it is answered."""
+    """Is called with each request before it is answered."""
     closed: bool = field(default=False, init=False)
     """Whether the conversation is over."""
     limit: int = field(default=LOGIN_LIMIT, init=False)
@@ -49,18 +54,18 @@ class Conversation:
     _session: ModuleSession | None = field(default=None, init=False)
 
     def answer(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
-        """The replies to one request; raises Malformed for an invalid request."""
+        """Yield the replies to one request, all but the last with `more`; raise Malformed if it is invalid."""
         self.on_request(request)
-        number = request.get("id")
+        request_id = request.get("id")
         try:
             replies = self._replies(request)
             reply = next(replies)
             for following in replies:
-                yield {"id": number, "ok": reply, "more": True}
+                yield {"id": request_id, "ok": reply, "more": True}
                 reply = following
-            yield {"id": number, "ok": reply}
+            yield {"id": request_id, "ok": reply}
         except Refused as refused:
-            yield refused.reply(number)
+            yield refused.reply(request_id)
 
     def close(self) -> None:
         """Close the session, if it still exists."""
@@ -72,7 +77,7 @@ class Conversation:
                 self.module.close(session)
 
     def _replies(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, object]]:
-        """The `ok` values that answer a request, at least one."""
+        """Run a request, and yield the `ok` value of each of its replies, at least one."""
         op = _field(request, "op", str)
         args = _field(request, "args", dict)
         if op == "hello":
@@ -101,11 +106,13 @@ class Conversation:
 
     def _hello(self, args: Mapping[str, Any]) -> Mapping[str, object]:
         """Exchange versions; another protocol or version ends the conversation."""
-        theirs = args.get("protocol"), args.get("version")
-        if theirs != (PROTOCOL, self.version):
+        peer_versions = args.get("protocol"), args.get("version")
+        if peer_versions != (PROTOCOL, self.version):
             self.closed = True
             raise Refused(
-                "", f"this side has protocol {PROTOCOL} of hsmctl {self.version}, the other {theirs[0]} of {theirs[1]}"
+                "",
+                f"this side has protocol {PROTOCOL} of hsmctl {self.version}, "
+                f"the other {peer_versions[0]} of {peer_versions[1]}",
             )
         self._greeted = True
         return {"protocol": PROTOCOL, "version": self.version, "hsm_id": self.hsm_id}
@@ -131,13 +138,19 @@ class Conversation:
         return {name: getattr(slot, name) for name in ("label", "serial", "manufacturer", "model")}
 
     def _choose_token(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:
-        """The one initialized token that matches, and the PIN: `user:password` for CloudHSM, or the password alone."""
-        every = self._initialized_slots()
-        slots = [slot for slot in every if slot.fits(token)]
+        """Return the slot of the one initialized token that matches, and the PIN to log in with.
+
+        The PIN is `user:password`, as CloudHSM needs it, or the password alone if there is no user.
+        """
+        all_slots = self._initialized_slots()
+        slots = [slot for slot in all_slots if slot.fits(token)]
         if len(slots) != 1:
             wanted = ", ".join(f"{name} {value}" for name, value in token.items()) or "any name"
-            has = ", ".join(f"{slot.label} (serial {slot.serial}, slot {slot.slot_id})" for slot in every[:8]) or "none"
-            why = f"{len(slots) or 'no'} initialized tokens match {wanted}; the library has {has}"
+            available = (
+                ", ".join(f"{slot.label} (serial {slot.serial}, slot {slot.slot_id})" for slot in all_slots[:8])
+                or "none"
+            )
+            why = f"{len(slots) or 'no'} initialized tokens match {wanted}; the library has {available}"
             raise Refused("CKR_TOKEN_NOT_PRESENT", why)
         return slots[0].slot_id, f"{user}:{password}" if user else password
 
@@ -167,7 +180,7 @@ def serve(read_exactly: ReadExactly, write: Write, conversation: Conversation) -
 
 
 def _field(message: Mapping[str, Any], name: str, kind: type[_Kind]) -> _Kind:
-    """A field of a message, checked for its type."""
+    """Return a field of a message; raise Malformed if it is missing or has another type."""
     value = message.get(name)
     if not isinstance(value, kind):
         raise Malformed(f"a request whose {name} is not a {kind.__name__}")

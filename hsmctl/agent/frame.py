@@ -1,7 +1,10 @@
-"""The frames that a token agent and its clients exchange.
+"""The wire format between hsmctl and a token agent, the process that holds a PKCS#11 library.
 
-A frame is a 32-bit big-endian length and as many bytes of UTF-8 JSON. A request is `{id, op, args, deadline_ms}`, its
-reply `{id, ok}` or `{id, error: {ckr, what}}`, with `more: true` on all frames but the last. Bytes travel as hex.
+A frame is a 32-bit big-endian length and that many bytes of UTF-8 JSON. A request is `{id, op, args, deadline_ms}`. Its
+reply is `{id, ok}` or `{id, error: {ckr, what}}`, where `ckr` names a PKCS#11 return value; a reply in several frames
+has `more: true` on all but the last. Bytes are sent as hex. The few other constants that both sides must agree on are
+here too.
+
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
@@ -12,6 +15,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 PROTOCOL = 3
+"""The version of the protocol, which both sides compare in the first request."""
 LOGIN_LIMIT = 4 * 1024
 """Maximum bytes of a frame before the login; limits the memory that an unknown client can use."""
 LIMIT = 8 * 1024 * 1024
@@ -21,7 +25,7 @@ PRIVATE_CONFIGURATION = "HSMCTL_PRIVATE_CONFIGURATION"
 PARAMETERS = "PKCS11_INIT_PARAMETERS"
 """The environment variable in which a local agent gets the parameters of C_Initialize, before the first frame."""
 LAB_PLACEHOLDER = "A placeholder of hsmctl's lab."
-"""How the text begins that a lab's client host has in place of CloudHSM's library."""
+"""The start of the text file that stands in for CloudHSM's library on an emulated client host."""
 
 ReadExactly = Callable[[int], bytes]
 """Returns exactly this many bytes; fewer only at the end of the stream."""

@@ -1,6 +1,9 @@
-"""Describes a Python of a client host, and unpacks wheels for it in the login's own folder, without pip.
+"""A program for a client host that describes its Python and installs python-pkcs11 there, without pip.
 
-It is started like the agent. The wheels follow the source code on standard input, and the answer is one line of JSON.
+The token agent needs that package for key operations. `token/io/remote_agent.py` sends this program over SSH, as it
+does the agent, followed by the wheels, if any. They are unpacked in the home folder of the SSH user. The answer is one
+line of JSON, whose `problem` is empty if the package can be used.
+
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
@@ -22,13 +25,20 @@ from typing import Any
 from hsmctl.agent.host_python import PACKAGES, load_package
 
 _UNFINISHED = ".unpacking-"
+"""The prefix of the temporary folders in which wheels are unpacked."""
 _ABANDONED_SECONDS = 600
 """The age at which an unfinished folder belongs to a process that was killed."""
 _IMPORT = "import sys; sys.path.append(sys.argv[1]); import pkcs11._pkcs11, pkcs11.attributes"
 
 
 def main(header: Mapping[str, Any], read: Callable[[int], bytes]) -> None:
-    """Install the `wheels`, given by size and SHA-256, if there are any; say whether one of the `libraries` exists."""
+    """Install the wheels, if there are any, and print a description of this Python.
+
+    Args:
+        header: Has `wheels`, the size and SHA-256 of each, and `libraries`, the PKCS#11 libraries of which one should
+            exist.
+        read: Reads the given number of bytes from standard input.
+    """
     wheels = [(read(size), sha256) for size, sha256 in header["wheels"]]
     failure = _install(wheels) if wheels else ""
     answer = {
@@ -44,12 +54,13 @@ def main(header: Mapping[str, Any], read: Callable[[int], bytes]) -> None:
 
 
 def _may_be_loaded(library: str) -> bool:
+    """Return whether a library exists, or is a bare name, which cannot be checked without loading it."""
     return "/" not in library or os.access(library, os.F_OK)  # the loader searches for a bare name
 
 
 def _install(wheels: Sequence[tuple[bytes, str]]) -> str:
-    """Put the packages in place with one rename, after they were imported once. Returns why that failed."""
-    import zipfile  # a description does not need it
+    """Unpack the wheels, test the import, and move them into place; return the error, or "" on success."""
+    import zipfile  # only an installation needs it
 
     if any(hashlib.sha256(wheel).hexdigest() != sha256 for wheel, sha256 in wheels):
         return "the wheels did not arrive whole"
@@ -62,8 +73,8 @@ def _install(wheels: Sequence[tuple[bytes, str]]) -> str:
             unpacked = Path(unfinished, "new")
             for wheel, _ in wheels:
                 zipfile.ZipFile(io.BytesIO(wheel)).extractall(unpacked)
-            if complaint := _import_error(unpacked):
-                return f"python-pkcs11 cannot be imported from {folder.parent}: {complaint}"
+            if import_error := _import_error(unpacked):
+                return f"python-pkcs11 cannot be imported from {folder.parent}: {import_error}"
             if folder.exists():
                 folder.rename(Path(unfinished, "old"))
             unpacked.rename(folder)
@@ -73,6 +84,7 @@ def _install(wheels: Sequence[tuple[bytes, str]]) -> str:
 
 
 def _remove_abandoned(parent: Path) -> None:
+    """Delete the temporary folders that killed installations have left."""
     import shutil
 
     for unfinished in parent.glob(f"{_UNFINISHED}*"):
@@ -81,7 +93,10 @@ def _remove_abandoned(parent: Path) -> None:
 
 
 def _import_error(folder: Path) -> str:
-    """Why the package in this folder cannot be imported, as on a file system with noexec. It also writes bytecode."""
+    """Import the package from a folder in a child process, and return the error, or "" on success.
+
+    The import can fail on a file system with noexec, for example. It also writes the bytecode.
+    """
     command = (sys.executable, "-I", "-S", "-c", _IMPORT, str(folder))
     run = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - this Python
     if run.returncode:

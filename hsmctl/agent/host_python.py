@@ -1,7 +1,9 @@
-"""Finds python-pkcs11 on a client host: in hsmctl's folder of the login, or among the packages of this Python.
+"""Finds python-pkcs11 on a client host, in the folder where hsmctl installs it or among this Python's packages.
 
-As a program it prints what this Python is good for, so that the best of a host's Pythons is chosen. It therefore
-imports nothing of hsmctl. Python 3.9 and the standard library only: this file is sent to client hosts.
+The token agent, which loads a PKCS#11 library there, calls `load_package` before a key operation. The file is also run
+by itself with each Python of the host, to choose the best, so it imports nothing of hsmctl.
+
+Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
 from __future__ import annotations
@@ -15,14 +17,14 @@ _RUNNING = sys.version_info[:2]
 _OLDEST = (3, 9)
 _NAME = f"python{_RUNNING[0]}.{_RUNNING[1]}"
 _RELEASES = "0.9.4" if _RUNNING == _OLDEST else "0.10"
-"""How the versions of python-pkcs11 begin that the agent works with; 0.9.4 is the last one for Python 3.9."""
+"""The version prefix of python-pkcs11 that the agent needs; 0.9.4 is the last release for Python 3.9."""
 _FOLDER = os.path.expanduser("~/.local/share/hsmctl")  # noqa: PTH111 - pathlib is slow to import
 PACKAGES = f"{_FOLDER}/packages-{_NAME}-{os.uname().machine}"
 """Where hsmctl unpacks the wheels. Hosts of several kinds may share a home folder."""
 
 
 def load_package() -> str:
-    """Import python-pkcs11. Returns why it cannot be used, or an empty text."""
+    """Import python-pkcs11, and return why it cannot be used, or an empty text."""
     if reason := _find_package():
         return reason
     try:
@@ -33,7 +35,7 @@ def load_package() -> str:
 
 
 def _find_package() -> str:
-    """Add the folders of packages to the path, which -I and -S left out. Returns what is wrong with python-pkcs11."""
+    """Add the package folders that -I and -S left out; return why python-pkcs11 is unusable, or nothing."""
     sys.path.append(PACKAGES)
     for libraries in {"lib", sys.platlibdir}:  # of the virtual environment that hsmctl 0.2.0 asked for
         sys.path.append(f"{_FOLDER}/{_NAME}/{libraries}/{_NAME}/site-packages")
@@ -61,6 +63,7 @@ def _installed_version() -> str:
 
 
 def _ability() -> str:
+    """Return what the agent can do with this Python: nothing, only list keys, or all operations."""
     if _RUNNING < _OLDEST:
         return "nothing"
     if _find_package():

@@ -1,7 +1,9 @@
-"""A PKCS#11 module: its slots, sessions, login and bulk listing.
+"""`Module`, a loaded PKCS#11 library with its slots, sessions, login and the listing of all objects.
 
-It uses the C interface (PKCS#11 2.40, through ctypes) as far as a listing needs it, and runs on Python 3.9 with the
-standard library, because it is also sent to client hosts.
+The token agent, the process that holds a library for hsmctl, creates one `Module` and passes it to every operation. The
+listing is called the inventory. Only the part of the C interface (PKCS#11 2.40, through ctypes) that it needs is used.
+
+Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
 from __future__ import annotations
@@ -29,9 +31,9 @@ class Slot(NamedTuple):
     firmware: str = ""
 
     def fits(self, token: Mapping[str, Any]) -> bool:
-        """Whether the token is initialized and matches; an empty `token` matches every slot."""
-        known = {"label": self.label, "serial": self.serial, "slot": self.slot_id}
-        return self.initialized and token.items() <= known.items()
+        """Return whether the token is initialized and has the label, serial and slot in `token`, as far as given."""
+        identifiers = {"label": self.label, "serial": self.serial, "slot": self.slot_id}
+        return self.initialized and token.items() <= identifiers.items()
 
 
 class ModuleSession(NamedTuple):
@@ -42,7 +44,7 @@ class ModuleSession(NamedTuple):
 
 
 class Batch(list[dict[str, Any]]):
-    """A part of a listing; `expected` is the number of objects in the whole."""
+    """A part of a listing; `expected` is the number of objects in the whole listing."""
 
     def __init__(self, keys: Iterable[dict[str, Any]], expected: int) -> None:
         super().__init__(keys)
@@ -75,25 +77,25 @@ class Module:
         except Refused as refused:
             if refused.ckr != "CKR_ARGUMENTS_BAD":
                 raise
-            how = "refused its init_parameters" if reserved else "probably needs init_parameters, as NSS does"
-            raise Refused(NOT_LOADED, f"{self.path} {how}: {refused}") from refused
+            explanation = "refused its init_parameters" if reserved else "probably needs init_parameters, as NSS does"
+            raise Refused(NOT_LOADED, f"{self.path} {explanation}: {refused}") from refused
 
     def finalize(self) -> None:
         """Call C_Finalize, which ends every session."""
         self.call("C_Finalize", None)
 
     def manufacturer(self) -> str:
-        """The library's manufacturer (C_GetInfo)."""
+        """Return the library's manufacturer (C_GetInfo)."""
         info = ctypes.create_string_buffer(_CK_INFO_BYTES)
         self.call("C_GetInfo", info)
-        return _text(info.raw[2:34])
+        return _decode_padded(info.raw[2:34])
 
     def is_softhsm(self) -> bool:
-        """Whether the initialized library is SoftHSM."""
+        """Return whether the initialized library is SoftHSM."""
         return self.manufacturer().startswith("SoftHSM")
 
     def slots(self) -> list[Slot]:
-        """Every slot that holds a token."""
+        """Return every slot that holds a token."""
         count = WORD()
         self.call("C_GetSlotList", 1, None, ctypes.byref(count))
         ids = (WORD * count.value)()
@@ -101,10 +103,12 @@ class Module:
         return [self.slot(slot_id) for slot_id in ids[: count.value]]
 
     def slot(self, slot_id: int) -> Slot:
-        """What C_GetTokenInfo reports for a slot's token."""
+        """Return what C_GetTokenInfo reports for a slot's token."""
         info = ctypes.create_string_buffer(_CK_TOKEN_INFO_BYTES)
         self.call("C_GetTokenInfo", slot_id, info)
-        label, manufacturer, model, serial = (_text(info.raw[a:b]) for a, b in ((0, 32), (32, 64), (64, 80), (80, 96)))
+        label, manufacturer, model, serial = (
+            _decode_padded(info.raw[start:end]) for start, end in ((0, 32), (32, 64), (64, 80), (80, 96))
+        )
         flags = WORD.from_buffer(info, 96).value
         firmware = f"{info.raw[186]}.{info.raw[187]}"
         return Slot(slot_id, label, serial, manufacturer, model, bool(flags & _CKF_TOKEN_INITIALIZED), firmware)
@@ -116,7 +120,7 @@ class Module:
         return ModuleSession(slot_id, handle.value)
 
     def login(self, session: ModuleSession, pin: str) -> None:
-        """Call C_Login as the user, once. A process that is already logged in to the token stays so, with any PIN."""
+        """Call C_Login once, as CKU_USER. If the process is already logged in to the token, any PIN passes."""
         secret = pin.encode()
         try:
             self.call("C_Login", session.handle, _CKU_USER, secret, len(secret))
@@ -129,37 +133,42 @@ class Module:
         self.call("C_CloseSession", session.handle)
 
     def reader(self, session: ModuleSession) -> ObjectReader:
-        """A reader for the objects that a session can see."""
+        """Return a reader for the objects that a session can see."""
         return ObjectReader(self.functions["C_GetAttributeValue"], session.handle)
 
     def batches(
         self, session: ModuleSession, size: int = 500, read: ReadPage | None = None
     ) -> Iterator[list[dict[str, Any]]]:
-        """List every token object that the session can see, `size` at a time; objects deleted meanwhile are left out.
+        """Yield every token object that the session can see, `size` at a time.
 
-        Raises Refused if objects are missing at the end that were not reported as deleted: then the token itself is
+        Objects that are deleted in the meantime are left out. If some were missing, the search is repeated at the end.
+
+        Raises Refused if all objects were missing, or the listed ones are gone too, because the token itself is then
         going away.
+
+        Args:
+            read: Reads the objects for a list of handles; by default this session's reader.
         """
         handles = self.find(session)
         read = read or self.reader(session).page
-        left = set()
+        listed_handles = set()
         for start in range(0, len(handles), size):
             page = handles[start : start + size]
             keys = dict(zip(page, read(page)))  # noqa: B905 - `strict` is newer
-            left |= {handle for handle, key in keys.items() if key}
+            listed_handles |= {handle for handle, key in keys.items() if key}
             yield Batch((key for key in keys.values() if key), expected=len(handles))
-        if len(left) < len(handles) and not (left and left <= {*self.find(session)}):
+        if len(listed_handles) < len(handles) and not (listed_handles and listed_handles <= {*self.find(session)}):
             raise Refused("", "the objects vanished while they were being listed")
 
     def find(self, session: ModuleSession) -> list[int]:
-        """The handles of all token objects."""
+        """Return the handles of all token objects."""
         return self.direct.find(session.handle, {_CKA_TOKEN: b"\1"})
 
 
 TokenOperation = Callable[[Module, ModuleSession, Mapping[str, Any]], Mapping[str, object]]
-"""Runs an additional operation in a logged-in session; raises Refused."""
+"""A function that answers one request in a logged-in session, given its arguments; raises Refused."""
 Listing = Callable[[Module, ModuleSession, Mapping[str, Any]], Iterator[list[dict[str, Any]]]]
-"""Lists objects in batches like `inventory`, with additional fields; raises Refused."""
+"""A function that answers one request with batches of objects, as `Module.batches` does; raises Refused."""
 _CK_INFO_BYTES = 88
 _CK_TOKEN_INFO_BYTES = 208
 _CKA_TOKEN = 0x001
@@ -169,6 +178,6 @@ _CKF_RW_SERIAL_SESSION = 0x6
 _CKF_TOKEN_INITIALIZED = 0x400
 
 
-def _text(field: bytes) -> str:
-    """A fixed-length text field, padded with spaces or, by some libraries, with zeros."""
+def _decode_padded(field: bytes) -> str:
+    """Decode a fixed-length text field, which is padded with spaces or, by some libraries, with zeros."""
     return field.rstrip(b" \0").decode("utf-8", "backslashreplace")

@@ -1,8 +1,10 @@
-"""The bulk listing through several parallel sessions.
+"""Lists all objects of a token through several parallel sessions, for the token agent's request `inventory`.
 
-CloudHSM answers every C_GetAttributeValue with a request to an HSM and caches nothing: 16,000 keys mean 16,000 round
-trips, one after the other in a single session. SoftHSM's sessions only wait for each other, so it gets one. Do not use
-this in a process that lists many tokens. Standard library only: this file is sent to client hosts with inventory.py.
+CloudHSM answers every C_GetAttributeValue with a request to an HSM and caches nothing, so 16,000 keys in one session
+mean 16,000 round trips in a row. SoftHSM's sessions would only wait for each other, so it is read with one. Do not use
+this in a process that lists many tokens.
+
+Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
 from __future__ import annotations
@@ -18,17 +20,23 @@ from hsmctl.agent.object_reader import ObjectReader, ReadPage
 from hsmctl.agent.proof import prove
 
 SESSIONS = 4
-"""Kept small, because the HSM has other clients."""
+"""The number of parallel sessions. It is small, because the HSM has other clients."""
 _PAGE = 400
+"""The number of objects that are read before a batch is sent."""
 _FEW = 50
-"""Objects read before a batch is sent, and objects that a single session reads alone."""
+"""The number of objects up to which a single session is enough."""
 _ReadWith = Callable[[ObjectReader, list[int]], "list[dict[str, Any] | None]"]
 
 
 def inventory(
     module: Module, session: ModuleSession, args: Mapping[str, Any], few: int = _FEW
 ) -> Iterator[list[dict[str, Any]]]:
-    """Every token object as `Module.batches` lists it; no session reads while a batch is sent."""
+    """Yield every token object, as `Module.batches` does. No session reads while a batch is being sent.
+
+    Args:
+        args: With `skip_unreadable`, an object that cannot be read is reported as such instead of ending the listing.
+        few: The number of objects up to which no further sessions are opened.
+    """
     read_page = ObjectReader.readable_page if args.get("skip_unreadable") else ObjectReader.page
     if module.is_softhsm():
         yield from module.batches(session, _PAGE, partial(read_page, module.reader(session)))
@@ -38,33 +46,39 @@ def inventory(
 
 
 LISTINGS: Mapping[str, Listing] = {"inventory": inventory, "prove": prove}
-"""The listings of a process that has its module for itself, by request name."""
+"""The listings, by request name, of an agent that does not share its library with other conversations."""
 
 
 @contextmanager
 def _parallel_reader(module: Module, session: ModuleSession, few: int, read_page: _ReadWith) -> Iterator[ReadPage]:
-    """Read pages in parallel. The additional sessions are opened for the first long page and closed at the end."""
+    """Provide a function that reads a page of handles, divided among several sessions.
+
+    The additional sessions are opened for the first long page, and closed at the end.
+    """
     from concurrent.futures import ThreadPoolExecutor  # it imports logging, which SoftHSM's listing does not need
 
     readers = [module.reader(session)]
-    others = list[ModuleSession]()
+    extra_sessions = list[ModuleSession]()
 
     def read(page: list[int]) -> list[dict[str, Any] | None]:
         if len(page) > few and len(readers) == 1:
-            others.extend(_more_sessions(module, session.slot_id))
-            readers.extend(module.reader(each) for each in others)
-        whole = len(page)
-        shares = len(readers)
-        parts = [page[whole * index // shares : whole * (index + 1) // shares] for index in range(shares)]
+            extra_sessions.extend(_more_sessions(module, session.slot_id))
+            readers.extend(module.reader(extra_session) for extra_session in extra_sessions)
+        page_size = len(page)
+        reader_count = len(readers)
+        parts = [
+            page[page_size * index // reader_count : page_size * (index + 1) // reader_count]
+            for index in range(reader_count)
+        ]
         return [key for keys in pool.map(read_page, readers, parts) for key in keys]
 
     try:
         with ThreadPoolExecutor(SESSIONS) as pool:
             yield read
     finally:
-        for each in others:
+        for extra_session in extra_sessions:
             with suppress(Refused):
-                module.close(each)
+                module.close(extra_session)
 
 
 def _more_sessions(module: Module, slot_id: int) -> list[ModuleSession]:

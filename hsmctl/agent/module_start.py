@@ -1,7 +1,10 @@
-"""What both agents do: load a module, answer requests about it, and reserve standard output for the frames.
+"""Loads a PKCS#11 library and serves requests for it; shared by the local and the remote token agent.
 
-SoftHSM is used only while no other process on this machine is logged in to its folder, because two logins at once
-destroy a SoftHSM token. Python 3.9 and the standard library only: this file is sent to client hosts.
+`__main__.py` and `remote.py` call `answer_requests`, which exchanges frames (JSON messages) with hsmctl over standard
+input and output. SoftHSM is used only while no other process on this machine is logged in to its folder, because two
+logins at once destroy a SoftHSM token.
+
+Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
 from __future__ import annotations
@@ -29,7 +32,14 @@ from hsmctl.agent.inventory import Module
 def answer_requests(
     read_exactly: ReadExactly, write: Write, load: Callable[[], Module], converse: Callable[[Module], Conversation]
 ) -> None:
-    """Answer requests until the input ends; if the module cannot be loaded, answer the first one with the reason."""
+    """Load the library and answer requests until the input ends.
+
+    If the library cannot be loaded, the first request is answered with the reason.
+
+    Args:
+        load: Loads and initializes the library.
+        converse: Creates the conversation that answers the requests.
+    """
     try:
         with private_configuration():
             module = load()
@@ -42,7 +52,7 @@ def answer_requests(
         with suppress(SystemExit):  # raised for SIGTERM
             serve(read_exactly, write, converse(module))
         if module.is_softhsm():
-            os._exit(0)  # it has nothing left to write, and would only free its objects one by one
+            os._exit(0)  # SoftHSM has nothing to write, and C_Finalize frees objects slowly
     except (Malformed, OSError) as error:
         sys.exit(f"the conversation ended: {error}")
     finally:
@@ -51,10 +61,11 @@ def answer_requests(
 
 @contextmanager
 def private_configuration() -> Iterator[None]:
-    """If hsmctl has sent a configuration, name a temporary file with it while CloudHSM's library is initialized.
+    """Point CloudHSM's library at a temporary configuration file, if hsmctl has sent a configuration.
 
-    Raises:
-        Refused: The file cannot be written.
+    The file exists only inside the `with` block, in which the library must be initialized.
+
+    Raises Refused if the file cannot be written.
     """
     text = os.environ.pop(PRIVATE_CONFIGURATION, "")
     with ExitStack() as stack:
@@ -72,7 +83,7 @@ def private_configuration() -> Iterator[None]:
 
 
 def reserve_output() -> Write:
-    """Reserve standard output for frames; what a module prints goes to standard error."""
+    """Return a function that writes frames to standard output, and send all other output to standard error."""
     outgoing = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
 
@@ -84,32 +95,34 @@ def reserve_output() -> Write:
 
 
 def start_module(module: Module, lock: int) -> Module:
-    """Initialize a module. `lock` is an open file; for SoftHSM it stays locked until this process ends.
+    """Initialize a library and return it. For SoftHSM, hold the lock until this process ends.
 
-    Only an initialized library reports its manufacturer, and SoftHSM reads every object when it is initialized. If the
-    lock is free, the library is initialized once; otherwise once to check, and again after waiting. Other libraries
-    never wait.
+    Only an initialized library reports its manufacturer, and SoftHSM reads every object when it is initialized. So if
+    the lock is taken, SoftHSM is initialized twice: once to identify it, and again after waiting. Other libraries never
+    wait.
 
-    Raises:
-        Refused: The module cannot be initialized.
+    Raises Refused if the library cannot be initialized.
+
+    Args:
+        lock: The descriptor of an open file to lock.
     """
-    held = _locked(lock, fcntl.LOCK_NB)
+    has_lock = _acquire_lock(lock, fcntl.LOCK_NB)
     module.initialize()
     if not module.is_softhsm():
         os.close(lock)
-    elif not held:
+    elif not has_lock:
         module.finalize()
         sys.stderr.write("waiting for another process that uses this SoftHSM folder\n")
         sys.stderr.flush()
-        _locked(lock)
+        _acquire_lock(lock)
         module.initialize()
     return module
 
 
-def _locked(lock: int, how: int = 0) -> bool:
-    """Whether the lock was acquired."""
+def _acquire_lock(lock: int, flags: int = 0) -> bool:
+    """Lock the file exclusively and return True; with LOCK_NB in `flags`, return False instead of waiting."""
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | how)
+        fcntl.flock(lock, fcntl.LOCK_EX | flags)
     except BlockingIOError:
         return False
     return True

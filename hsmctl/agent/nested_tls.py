@@ -1,7 +1,8 @@
-"""Two TLS layers on one TCP connection, as CloudHSM uses them, with a deadline for every wait.
+"""Runs two TLS layers on one TCP connection, as CloudHSM does, with a deadline for every wait.
 
-`ssl` cannot wrap its own socket twice, so the inner layer works on memory buffers, and its data is passed to the outer
-layer by hand. Which certificates to trust is the caller's decision: both contexts are arguments.
+The emulated HSMs of hsmctl's lab `accept` such connections, and their clients `connect`; both get a `Stream`. `ssl`
+cannot wrap its own socket twice, so the inner layer works on memory buffers, whose data is copied to and from the outer
+layer. The caller decides which certificates to trust, by passing both SSL contexts.
 """
 
 from __future__ import annotations
@@ -23,20 +24,20 @@ class Stream:
     def __init__(self, outer: ssl.SSLSocket, inner: ssl.SSLContext, deadline: float | None, *, server: bool) -> None:
         """Start the inner layer inside the outer one."""
         self._outer = outer
-        self._arriving = ssl.MemoryBIO()
-        self._leaving = ssl.MemoryBIO()
-        self._inner = inner.wrap_bio(self._arriving, self._leaving, server_side=server)
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._inner = inner.wrap_bio(self._incoming, self._outgoing, server_side=server)
         self.deadline = deadline
         """The time on `time.monotonic` at which every wait ends; None for no limit."""
-        self._agree()
+        self._handshake()
 
     @property
     def peer_certificate(self) -> bytes | None:
-        """The other side's certificate in the inner layer, DER, or None."""
+        """The peer's certificate in the inner layer, as DER; None if it has sent none."""
         return self._inner.getpeercert(binary_form=True)
 
     def read_exactly(self, count: int) -> bytes:
-        """The next `count` bytes; fewer only if the other side has ended the stream."""
+        """Return the next `count` bytes; fewer only if the peer has ended the stream."""
         parts = bytearray()
         while len(parts) < count:
             try:
@@ -63,7 +64,7 @@ class Stream:
         self.deadline = deadline
 
     def error_output(self) -> str:
-        """Nothing: the other side's standard error does not come with the stream."""
+        """Return an empty text: unlike a child process, a TLS peer has no standard error to read."""
         return ""
 
     def close(self) -> None:
@@ -72,8 +73,8 @@ class Stream:
             self._outer.shutdown(socket.SHUT_RDWR)
         self._outer.close()
 
-    def _agree(self) -> None:
-        """Complete the TLS handshake."""
+    def _handshake(self) -> None:
+        """Complete the handshake of the inner layer."""
         while True:
             try:
                 self._inner.do_handshake()
@@ -89,13 +90,13 @@ class Stream:
         _set_timeout(self._outer, self.deadline)
         data = self._outer.recv(_CHUNK)
         if data:
-            self._arriving.write(data)
+            self._incoming.write(data)
         else:
-            self._arriving.write_eof()
+            self._incoming.write_eof()
 
     def _send(self) -> None:
         """Pass the inner layer's output to the outer layer."""
-        data = self._leaving.read()
+        data = self._outgoing.read()
         if data:
             _set_timeout(self._outer, self.deadline)
             self._outer.sendall(data)
@@ -104,56 +105,54 @@ class Stream:
 def connect(
     host: str, port: int, outer: ssl.SSLContext, inner: ssl.SSLContext, deadline: float, source: str = ""
 ) -> Stream:
-    """Connect to a server, from the address `source` if given, with both TLS layers.
+    """Connect to a server with both TLS layers, from the local address `source` if one is given.
 
-    Raises:
-        TimeoutError: The deadline has passed.
-        The server's certificate is not trusted.
-        OSError: The connection failed.
+    Raises TimeoutError if the deadline has passed.
+
+    Raises OSError if the connection failed, or the server's certificate is not trusted.
     """
-    plain = socket.create_connection((host, port), timeout=_left(deadline), source_address=(source, 0))
-    return _layered(plain, outer, inner, deadline, server=False)
+    plain = socket.create_connection((host, port), timeout=_seconds_left(deadline), source_address=(source, 0))
+    return _start_layers(plain, outer, inner, deadline, server=False)
 
 
 def accept(sock: socket.socket, outer: ssl.SSLContext, inner: ssl.SSLContext, timeout: float) -> Stream:
-    """The stream of an accepted client. Afterwards it has no deadline until one is set.
+    """Start both TLS layers on an accepted socket, and return the stream, which has no deadline yet.
 
-    Raises:
-        TimeoutError: The TLS handshakes took longer than `timeout` seconds.
-        OSError: TLS or the connection failed; the connection is closed.
+    Raises TimeoutError if the handshakes took longer than `timeout` seconds.
+
+    Raises OSError if TLS or the connection failed; the connection is then closed.
     """
-    stream = _layered(sock, outer, inner, time.monotonic() + timeout, server=True)
+    stream = _start_layers(sock, outer, inner, time.monotonic() + timeout, server=True)
     stream.deadline = None
     return stream
 
 
-def _layered(
+def _start_layers(
     plain: socket.socket, outer: ssl.SSLContext, inner: ssl.SSLContext, deadline: float, *, server: bool
 ) -> Stream:
     """Start both TLS layers; the connection is closed if one fails."""
-    wrapped = plain
+    current_socket = plain
     try:
         _set_timeout(plain, deadline)
-        wrapped = outer.wrap_socket(plain, server_side=server)
-        wrapped.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return Stream(wrapped, inner, deadline, server=server)
+        current_socket = outer.wrap_socket(plain, server_side=server)
+        current_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return Stream(current_socket, inner, deadline, server=server)
     except OSError:
-        wrapped.close()
+        current_socket.close()
         raise
 
 
 def _set_timeout(sock: socket.socket, deadline: float | None) -> None:
     """Limit the socket's next wait to the deadline."""
-    sock.settimeout(None if deadline is None else _left(deadline))
+    sock.settimeout(None if deadline is None else _seconds_left(deadline))
 
 
-def _left(deadline: float) -> float:
-    """Seconds until the deadline.
+def _seconds_left(deadline: float) -> float:
+    """Return the seconds until the deadline.
 
-    Raises:
-        TimeoutError: The deadline has passed.
+    Raises TimeoutError if the deadline has passed.
     """
-    left = deadline - time.monotonic()
-    if left <= 0:
+    seconds = deadline - time.monotonic()
+    if seconds <= 0:
         raise TimeoutError("the deadline has passed")
-    return left
+    return seconds

@@ -1,6 +1,10 @@
-"""Reads the attributes of PKCS#11 objects, as fast as Python can.
+"""Reads the attributes of PKCS#11 objects for the token agent's listings, as fast as Python can.
 
-Python 3.9 and the standard library only: this file is sent to client hosts. `ObjectReader.read` describes a listed key.
+`ObjectReader` asks for all attributes of an object with one C_GetAttributeValue into a reused buffer, and returns a
+dictionary that is sent to hsmctl as JSON. Its field `material` is a fingerprint by which hsmctl compares keys across
+HSMs: a digest of the public parts, or else the key check value. Secret values are never read.
+
+Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ from typing import Any, NamedTuple, TypeVar
 from hsmctl.agent.ckr import Refused, ckr_name, numbers
 
 ReadPage = Callable[[list[int]], "list[dict[str, Any] | None]"]
-"""Reads objects by their handles; None stands for an object that is gone."""
+"""A function that reads objects by their handles; None stands for an object that no longer exists."""
 
 _WORD = ctypes.c_ulong
 _WORD_BYTES = ctypes.sizeof(_WORD)
@@ -36,20 +40,21 @@ _VALUES = numbers("""
     id 102 label 003 ec_params 180 ec_point 181 modulus 120 public_exponent 122 check_value 090
     key_type 100 value_len 161 class 000
 """)
-"""The other attributes that are read, CKA_*; never a key's CKA_VALUE, which may be in the clear. The class is last: if
-it is untouched, the module stopped at an earlier attribute."""
+"""The other attributes that are read, CKA_*. A key's CKA_VALUE is never read, as it may be in the clear. The class
+comes last: if its buffer is untouched after a call, the library stopped at an earlier attribute."""
 _ROOM = 1024
 """Buffer size for each attribute in bytes, enough for most."""
-_ROOMS = {name: _WORD_BYTES if name in ("key_type", "value_len", "class") else _ROOM for name in _VALUES}
-"""Numbers get exactly their own size: NSS returns an error for larger buffers."""
+_BUFFER_SIZES = {name: _WORD_BYTES if name in ("key_type", "value_len", "class") else _ROOM for name in _VALUES}
+"""The buffer size of each attribute. Numbers get exactly their size, because NSS refuses larger buffers."""
 _UNTOUCHED = b"\xff" * _WORD_BYTES
+"""The bytes that are put into the buffer of the class, to see whether the library overwrites them."""
 _CKA_VALUE = 0x011
 _CKO_CERTIFICATE = 1
 _CKO_PUBLIC_KEY = 2
 _CKO_PRIVATE_KEY = 3
 _CKK_RSA = 0x00
 _CURVE_TYPES = (0x03, 0x40, 0x41)
-"""CKK_RSA; CKK_EC, CKK_EC_EDWARDS, CKK_EC_MONTGOMERY."""
+"""CKK_EC, CKK_EC_EDWARDS and CKK_EC_MONTGOMERY."""
 _CKK_EDWARDS = 0x40
 _CKK_ML_DSA = 0x4A
 CKK_CLOUDHSM_ML_DSA = 0x8000004A
@@ -57,7 +62,7 @@ CKK_CLOUDHSM_ML_DSA = 0x8000004A
 _ED25519 = (bytes.fromhex("06032b6570"), b"\x13\x0cedwards25519")
 """The curve's object identifier and its name."""
 _ED25519_INFO = bytes.fromhex("302a300506032b6570032100")
-"""What a SubjectPublicKeyInfo has in front of such a key."""
+"""The DER prefix of an Ed25519 key in a SubjectPublicKeyInfo."""
 _FINGERPRINTS: Mapping[tuple[int | None, int | None], tuple[str, tuple[str, ...]]] = {
     (_CKO_PUBLIC_KEY, _CKK_RSA): ("public", ("modulus", "public_exponent")),
     (_CKO_PRIVATE_KEY, _CKK_RSA): ("modulus", ("modulus", "public_exponent")),
@@ -67,21 +72,23 @@ _FINGERPRINTS: Mapping[tuple[int | None, int | None], tuple[str, tuple[str, ...]
 _CKR_OBJECT_HANDLE_INVALID = 0x082
 _BARE_POINTS = (57, 65, 97, 133)
 """Lengths of uncompressed points on P-224, P-256 (and secp256k1), P-384 and P-521, without an OCTET STRING."""
-_ABOUT_THE_OBJECT = (0x000, 0x011, 0x012, 0x013, 0x150, _CKR_OBJECT_HANDLE_INVALID)
-"""CKR_OK, CKR_ATTRIBUTE_SENSITIVE, _TYPE_INVALID, _VALUE_INVALID, CKR_BUFFER_TOO_SMALL: others may be valid."""
+_TOLERATED_RESULTS = (0x000, 0x011, 0x012, 0x013, 0x150, _CKR_OBJECT_HANDLE_INVALID)
+"""The return values that concern only single attributes or one object, so that a listing goes on. They are CKR_OK,
+CKR_ATTRIBUTE_SENSITIVE, _TYPE_INVALID and _VALUE_INVALID, CKR_BUFFER_TOO_SMALL, and an invalid handle."""
 _THROTTLED = ("CKR_FUNCTION_FAILED", "CKR_DEVICE_ERROR")
 """CloudHSM's return values above 10 certificate reads in a second for each HSM; before SDK 5.18 it does not retry."""
 _PAUSES = (0.3, 0.8, 1.1, 1.1)
 """Seconds before a throttled read is repeated."""
 _UNREADABLE = ("CKR_FUNCTION_FAILED", "CKR_GENERAL_ERROR")
 """What a library returns for one object that it cannot read, while its session goes on."""
-_MOST_AWAITED = 3
-"""After so many unreadable objects, the read of another is not repeated."""
-_LARGE_ROOM = 32 * 1024
-"""CloudHSM's largest certificate."""
+_MOST_RETRIED_OBJECTS = 3
+"""After this many unreadable objects, failed reads are no longer retried."""
+_LARGE_BUFFER_BYTES = 32 * 1024
+"""The buffer size for attributes of any length; it is that of CloudHSM's largest certificate."""
 _Result = TypeVar("_Result")
 _NO_VALUES: dict[str, bytes | None] = dict.fromkeys((*_VALUES, "value"))
 _FORM_VALUES = itemgetter("class", "key_type", "value_len", "ec_params")
+"""Picks the values that determine an object's type, as the argument of `_classify`."""
 
 
 class _Layout(NamedTuple):
@@ -92,11 +99,16 @@ class _Layout(NamedTuple):
     unpack: Callable[[memoryview], tuple[bytes, ...]]
     """Takes these values out of the buffer."""
     attributes: int
+    """The sum of the `BITS` of the boolean attributes that are true."""
     unknown: int
+    """The sum of the `BITS` of the boolean attributes that could not be read."""
 
 
 class ObjectReader:
-    """Reads an object, usually with a single C_GetAttributeValue; `values` are those of the last one returned."""
+    """Reads objects in one session, each usually with a single C_GetAttributeValue.
+
+    `values` has the raw attributes of the object that was returned last.
+    """
 
     def __init__(
         self, get_attribute_value: Callable[..., int], session: int, sleep: Callable[[float], None] = time.sleep
@@ -104,20 +116,22 @@ class ObjectReader:
         self._function = get_attribute_value
         self._sleep = sleep
         self._session = session
-        layout = [(code, 1) for code in _FLAGS.values()] + [(code, _ROOMS[name]) for name, code in _VALUES.items()]
+        layout = [(code, 1) for code in _FLAGS.values()] + [
+            (code, _BUFFER_SIZES[name]) for name, code in _VALUES.items()
+        ]
         self._template = (_WORD * (3 * len(layout)))()
-        self._buffer = ctypes.create_string_buffer(sum(room for _, room in layout))
+        self._buffer = ctypes.create_string_buffer(sum(size for _, size in layout))
         address = ctypes.addressof(self._buffer)
-        for index, (code, room) in enumerate(layout):
-            self._template[3 * index : 3 * index + 3] = [code, address, room]
-            address += room
-        self._pristine = bytes(self._template)
-        self._asked = memoryview(self._template).cast("B")
+        for index, (code, size) in enumerate(layout):
+            self._template[3 * index : 3 * index + 3] = [code, address, size]
+            address += size
+        self._initial_template = bytes(self._template)
+        self._template_bytes = memoryview(self._template).cast("B")
         self._data = memoryview(self._buffer).cast("B")
         self._flags = self._data[: len(_FLAGS)]
         self._class = self._data[-len(_UNTOUCHED) :]
         self._layouts: dict[bytes, _Layout] = {}
-        self._unreadable = 0
+        self._unreadable_count = 0
         self.values: dict[str, bytes | None] = {}
 
     def page(self, handles: list[int]) -> list[dict[str, Any] | None]:
@@ -125,34 +139,44 @@ class ObjectReader:
         return list(self.each(handles))
 
     def readable_page(self, handles: list[int]) -> list[dict[str, Any] | None]:
-        """As `page`; an object that the library refuses to read has only the field `unreadable`, with the reason."""
-        listed: list[dict[str, Any] | None] = []
+        """Read objects like `page`, but return `{"unreadable": CKR}` for one that the library cannot read."""
+        objects: list[dict[str, Any] | None] = []
         for handle in handles:
             try:
-                listed.append(self.read(handle))
+                objects.append(self.read(handle))
             except Refused as refused:
                 if refused.ckr not in _UNREADABLE:
                     raise
-                self._unreadable += 1
-                listed.append({"unreadable": refused.ckr})
-        return listed
+                self._unreadable_count += 1
+                objects.append({"unreadable": refused.ckr})
+        return objects
 
     def read(self, handle: int) -> dict[str, Any] | None:
-        """Read an object as a listing shows it: bytes in hex, flags as sums of BITS; None if the object is gone."""
+        """Return an object as a listing shows it, with bytes in hex and flags as sums of `BITS`.
+
+        Return None if the object no longer exists.
+        """
         return next(self.each([handle]))
 
     def each(self, handles: list[int]) -> Iterator[dict[str, Any] | None]:
-        """Read all objects first, then convert each: two short loops use the processor's caches better than one."""
-        found = [(handle, self._with_retries(self._fetch, handle)) for handle in handles]
-        return (fetched and self._listed(handle, *fetched) for handle, fetched in found)
+        """Read all objects, and return an iterator that converts them one by one, setting `values` for each.
+
+        Two short loops use the processor's caches better than one long loop.
+        """
+        raw_objects = [(handle, self._with_retries(self._fetch, handle)) for handle in handles]
+        return (fetched and self._describe(handle, *fetched) for handle, fetched in raw_objects)
 
     def attributes(self, handle: int, codes: list[int]) -> list[bytes | None]:
-        """Attributes of any length, in one call if the object has all; None for those that it does not reveal."""
+        """Return attributes of any length, by their CKA_* numbers; None for those that are not revealed.
+
+        One call is enough if the object has all of them.
+        """
         together = self._with_retries(self._read_together, handle, codes)
         return together or [self._with_retries(self._read_single, handle, code) for code in codes]
 
     def _with_retries(self, read: Callable[..., _Result], *arguments: object) -> _Result:
-        for pause in _PAUSES if self._unreadable < _MOST_AWAITED else ():
+        """Call `read`, and repeat it after a pause while CloudHSM throttles it."""
+        for pause in _PAUSES if self._unreadable_count < _MOST_RETRIED_OBJECTS else ():
             try:
                 return read(*arguments)
             except Refused as refused:
@@ -162,12 +186,14 @@ class ObjectReader:
         return read(*arguments)
 
     def _fetch(self, handle: int) -> tuple[_Layout, tuple[bytes, ...]] | None:
+        """Return the layout and the raw values of an object; None if it no longer exists."""
         if not self._fill_buffer(handle):
             return None
         layout = self._layout()
         return layout, layout.unpack(self._data)
 
-    def _listed(self, handle: int, layout: _Layout, fetched: tuple[bytes, ...]) -> dict[str, Any]:
+    def _describe(self, handle: int, layout: _Layout, fetched: tuple[bytes, ...]) -> dict[str, Any]:
+        """Convert an object's raw values to its entry in a listing, and read missing ones separately."""
         names, _, attributes, unknown = layout
         values = self.values = _NO_VALUES.copy()
         values.update(zip(names, fetched))  # noqa: B905 - `strict` is newer
@@ -175,12 +201,12 @@ class ObjectReader:
             values.update(
                 {name: self._read_single(handle, _VALUES[name]) for name in ("class", "key_type", "value_len")}
             )
-        object_class, key_type, bits, kind, parts = _form(_FORM_VALUES(values))
-        for name in ("id", "label", *parts):
+        object_class, key_type, bits, fingerprint_kind, fingerprint_parts = _classify(_FORM_VALUES(values))
+        for name in ("id", "label", *fingerprint_parts):
             if values[name] is None:
                 (values[name],) = self.attributes(handle, [_CKA_VALUE if name == "value" else _VALUES[name]])
         modulus = values["modulus"]
-        listed = {
+        entry = {
             "class": object_class,
             "key_type": key_type,
             "id": (values["id"] or b"").hex(),
@@ -189,69 +215,80 @@ class ObjectReader:
             "ec_params": (values["ec_params"] or b"").hex() or None,
             "attributes": attributes,
             "unknown": unknown,
-            "material": (parts and _public_digest(kind, [values[name] for name in parts])) or _check_value(values),
+            "material": (
+                fingerprint_parts and _public_digest(fingerprint_kind, [values[name] for name in fingerprint_parts])
+            )
+            or _check_value(values),
         }
         if values["ec_params"] and (hint := _pair_hint(object_class, values)):
-            listed["pair_hint"] = hint["digest"]
-        return listed
+            entry["pair_hint"] = hint["digest"]
+        return entry
 
     def _fill_buffer(self, handle: int) -> bool:
         """Fill the buffer with the object's attributes, if necessary one by one; False if the object is gone."""
-        self._asked[:] = self._pristine
+        self._template_bytes[:] = self._initial_template
         self._class[:] = _UNTOUCHED
-        if self._get(handle, self._template, len(_FLAGS) + len(_VALUES)) == _CKR_OBJECT_HANDLE_INVALID:
+        if self._get_attributes(handle, self._template, len(_FLAGS) + len(_VALUES)) == _CKR_OBJECT_HANDLE_INVALID:
             return False
         if self._class == _UNTOUCHED and self._template[-1] != _UNAVAILABLE:
             for index in range(2, len(self._template), 3):
-                if self._get(handle, ctypes.byref(self._template, (index - 2) * _WORD_BYTES), 1):
+                if self._get_attributes(handle, ctypes.byref(self._template, (index - 2) * _WORD_BYTES), 1):
                     self._template[index] = _UNAVAILABLE
         return True
 
     def _layout(self) -> _Layout:
-        """The layout of the object in the buffer; computed once for all objects that have it."""
-        said = b"".join((self._asked, self._flags))
-        return self._layouts.get(said) or self._layouts.setdefault(said, self._new_layout())
+        """Return the layout of the object in the buffer; it is cached by the returned lengths and flags."""
+        cache_key = b"".join((self._template_bytes, self._flags))
+        return self._layouts.get(cache_key) or self._layouts.setdefault(cache_key, self._new_layout())
 
     def _new_layout(self) -> _Layout:
         lengths = dict(zip((*_FLAGS, *_VALUES), self._template[2::3]))  # noqa: B905
-        names = [name for name, room in _ROOMS.items() if lengths[name] <= room]
+        names = [name for name, size in _BUFFER_SIZES.items() if lengths[name] <= size]
         fields = (
-            f"{lengths[name]}s{room - lengths[name]}x" if name in names else f"{room}x" for name, room in _ROOMS.items()
+            f"{lengths[name]}s{size - lengths[name]}x" if name in names else f"{size}x"
+            for name, size in _BUFFER_SIZES.items()
         )
         unknown = sum(bit for name, bit in BITS.items() if lengths[name] != 1)
-        true = sum(bit for bit, byte in zip(BITS.values(), self._flags) if byte == 1)  # noqa: B905
-        return _Layout(names, struct.Struct(f"{len(_FLAGS)}x{''.join(fields)}").unpack, true & ~unknown, unknown)
+        true_bits = sum(bit for bit, byte in zip(BITS.values(), self._flags) if byte == 1)  # noqa: B905
+        return _Layout(names, struct.Struct(f"{len(_FLAGS)}x{''.join(fields)}").unpack, true_bits & ~unknown, unknown)
 
     def _read_together(self, handle: int, codes: list[int]) -> list[bytes | None] | None:
-        rooms = {code: ctypes.create_string_buffer(_LARGE_ROOM) for code in codes}
-        fields = [field for code, room in rooms.items() for field in (code, ctypes.addressof(room), _LARGE_ROOM)]
+        """Read several attributes with one call; None if any of them is unavailable or too long."""
+        buffers = {code: ctypes.create_string_buffer(_LARGE_BUFFER_BYTES) for code in codes}
+        fields = [
+            field for code, buffer in buffers.items() for field in (code, ctypes.addressof(buffer), _LARGE_BUFFER_BYTES)
+        ]
         template = (_WORD * len(fields))(*fields)
-        if self._get(handle, template, len(codes)) or max(template[2::3], default=0) >= _LARGE_ROOM:
+        if self._get_attributes(handle, template, len(codes)) or max(template[2::3], default=0) >= _LARGE_BUFFER_BYTES:
             return None
-        return [room.raw[:length] for room, length in zip(rooms.values(), template[2::3])]  # noqa: B905
+        return [buffer.raw[:length] for buffer, length in zip(buffers.values(), template[2::3])]  # noqa: B905
 
     def _read_single(self, handle: int, code: int) -> bytes | None:
-        """An attribute of any length, read by itself; None if the object has none or does not reveal it."""
+        """Read one attribute of any length; None if the object lacks it or does not reveal it."""
         attribute = (_WORD * 3)(code, 0, 0)
-        if self._get(handle, attribute, 1) or attribute[2] == _UNAVAILABLE:
+        if self._get_attributes(handle, attribute, 1) or attribute[2] == _UNAVAILABLE:
             return None
         buffer = ctypes.create_string_buffer(attribute[2])
         attribute[1] = ctypes.addressof(buffer)
-        if self._get(handle, attribute, 1):
+        if self._get_attributes(handle, attribute, 1):
             return None
         return buffer.raw[: attribute[2]]
 
-    def _get(self, handle: int, template: object, count: int) -> int:
-        """Call C_GetAttributeValue; return values about single attributes or this object are not errors."""
+    def _get_attributes(self, handle: int, template: object, count: int) -> int:
+        """Call C_GetAttributeValue and return its result; raise Refused unless it concerns only this object."""
         value = self._function(self._session, handle, template, count)
-        if value not in _ABOUT_THE_OBJECT:
+        if value not in _TOLERATED_RESULTS:
             raise Refused(ckr_name(value), "C_GetAttributeValue failed")
         return value
 
 
 @lru_cache(maxsize=256)
-def _form(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None, int, str, tuple[str, ...]]:
-    """Class, key type and bits, then the fingerprint's kind and attributes, for these _FORM_VALUES."""
+def _classify(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None, int, str, tuple[str, ...]]:
+    """Return an object's class, key type and bits, and the kind and attributes of its fingerprint.
+
+    Args:
+        values: The raw class, key type, value length and EC parameters.
+    """
     object_class, key_type, length = map(_number, values[:3])
     if values[3] in _ED25519:  # CloudHSM reports CKK_EC
         key_type = _CKK_EDWARDS
@@ -263,14 +300,14 @@ def _form(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None, int
 
 
 def _number(value: bytes | None) -> int | None:
-    """A CK_ULONG attribute, or None."""
+    """Decode a CK_ULONG attribute; None if it is missing or has another length."""
     if value and len(value) == _WORD_BYTES:
         return int.from_bytes(value, sys.byteorder)
     return None
 
 
 def usual_encoding(part: bytes) -> bytes:
-    """A public value as most tokens store it: numbers without leading zeros, points inside an OCTET STRING."""
+    """Return a public value as most tokens store it: numbers without leading zeros, points in an OCTET STRING."""
     if part[-44:-32] == _ED25519_INFO:  # CloudHSM's CKA_EC_POINT
         part = part[-32:]
     if len(part) == 32 or (part[0] == 4 and len(part) in _BARE_POINTS):
@@ -279,15 +316,18 @@ def usual_encoding(part: bytes) -> bytes:
 
 
 def _public_digest(kind: str, parts: list[bytes | None]) -> dict[str, str] | None:
-    """The fingerprint of the public parts, if they are complete."""
-    whole = [usual_encoding(part) for part in parts if part]
-    if len(whole) == len(parts):
-        return {"kind": kind, "digest": hashlib.sha256(b"".join(whole)).hexdigest()}
+    """Return the fingerprint of the public parts; None if one is missing."""
+    encoded_parts = [usual_encoding(part) for part in parts if part]
+    if len(encoded_parts) == len(parts):
+        return {"kind": kind, "digest": hashlib.sha256(b"".join(encoded_parts)).hexdigest()}
     return None
 
 
 def _pair_hint(object_class: int | None, values: Mapping[str, bytes | None]) -> dict[str, str] | None:
-    """The fingerprint of a pair's other half: CloudHSM shows the point and the check value on both."""
+    """Return the fingerprint that the other half of an EC key pair has, so that the halves can be matched.
+
+    CloudHSM shows the point and the check value on both halves.
+    """
     if object_class != _CKO_PRIVATE_KEY:
         return _check_value(values)
     if values["ec_point"]:
@@ -296,7 +336,7 @@ def _pair_hint(object_class: int | None, values: Mapping[str, bytes | None]) -> 
 
 
 def _check_value(values: Mapping[str, bytes | None]) -> dict[str, str] | None:
-    """The check value as a fingerprint, if it has at least 3 bytes."""
+    """Return the key check value as a fingerprint; None if it has fewer than 3 bytes."""
     value = values["check_value"]
     if value and len(value) >= 3:
         return {"kind": "check-value", "digest": value.hex()}

@@ -1,10 +1,11 @@
-"""Runs cloudhsm-cli on a client host so that it reaches one HSM only. Linux, Python 3.6, standard library.
+"""Runs cloudhsm-cli on a client host so that it reaches only one HSM, for checks that compare the HSMs.
 
-Arguments: the address of the HSM (empty for the whole cluster), configuration file, cluster id, seconds, command.
+`host/io/isolated_cli.py` passes this file to `python3 -c`; it needs Linux and Python 3.6. The arguments are the HSM's
+address (empty for the whole cluster), the configuration file, the cluster id, a time limit in seconds, and the command.
 
-The command gets its own network, in which only that address exists; this process relays its connections, and cannot
-read them. A changed configuration covers that of the host for the command alone. It and the log are in memory and end
-with the command. This is no security boundary. Reports are printed like log lines of cloudhsm-cli.
+The command gets a network namespace in which only that address exists. This process relays its connections, and cannot
+read them. A changed configuration is mounted over the host's, for the command alone; it and the log stay in memory and
+end with the command. This is no security boundary. Reports look like log lines of cloudhsm-cli.
 """
 
 import array
@@ -38,11 +39,11 @@ _PR_SET_PDEATHSIG = 1
 
 
 def main(address: str, configuration: str, cluster_id: str, seconds: str, *command: str) -> NoReturn:
-    """Run the command, and end with it or after the seconds."""
-    here, there = socket.socketpair()
+    """Run the command, and exit when it ends or the time limit has passed."""
+    parent_end, child_end = socket.socketpair()
     if not os.fork():
         try:
-            _isolate(address, Path(configuration), cluster_id, there)
+            _isolate(address, Path(configuration), cluster_id, child_end)
         except OSError as error:
             _fail(f"{NO_NAMESPACES}: {error}")
         os.environ.pop("CLOUDHSM_CONFIG_FILENAME", None)
@@ -50,9 +51,9 @@ def main(address: str, configuration: str, cluster_id: str, seconds: str, *comma
             os.execvp(command[0], command)  # noqa: S606 - cloudhsm-cli of the context
         except OSError as error:
             _fail(f"{command[0]}: {error.strerror}")
-    there.close()
+    child_end.close()
     signal.alarm(int(seconds))
-    for _, _, descriptors in here.recvmsg(1, socket.CMSG_LEN(4))[1]:
+    for _, _, descriptors in parent_end.recvmsg(1, socket.CMSG_LEN(4))[1]:
         listener = socket.socket(_family(address), fileno=array.array("i", descriptors)[0])
         threading.Thread(target=_relay, args=(listener, address), daemon=True).start()
     os._exit(int(os.wait()[1] != 0))
@@ -62,14 +63,14 @@ def _isolate(address: str, configuration: Path, cluster_id: str, parent: socket.
     """Enter the namespaces, and send the parent a socket that listens on the address there."""
     user = os.getuid()
     group = os.getgid()
-    wanted = _NEW_MOUNTS | _NEW_NETWORK * bool(address)
+    namespaces = _NEW_MOUNTS | _NEW_NETWORK * bool(address)
     try:
-        _call("unshare", wanted)
+        _call_libc("unshare", namespaces)
     except PermissionError:
-        _call("unshare", wanted | _NEW_USER)
+        _call_libc("unshare", namespaces | _NEW_USER)
         for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
             Path("/proc/self", name).write_text(text)
-    _call("mount", None, b"/", None, ctypes.c_ulong(_MS_REC_PRIVATE), None)
+    _call_libc("mount", None, b"/", None, ctypes.c_ulong(_MS_REC_PRIVATE), None)
     _mount_configuration(configuration.resolve(), cluster_id, address)
     if address:
         listener = _listen(address)
@@ -80,28 +81,28 @@ def _isolate(address: str, configuration: Path, cluster_id: str, parent: socket.
         os.initgroups(os.environ["SUDO_USER"], group)
         os.setgid(group)
         os.setuid(user)
-    _call("prctl", _PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+    _call_libc("prctl", _PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
 
 
 def _mount_configuration(path: Path, cluster_id: str, address: str) -> None:
-    """Cover the configuration with one for this cluster and address, without the key availability check."""
+    """Mount over the configuration a copy for this cluster and address, without the key availability check."""
     document = json.loads(path.read_bytes().decode())
     clusters = document["clusters"]
-    document["clusters"] = [each for each in clusters if each["cluster"].get("cluster_id") == cluster_id] or clusters
+    document["clusters"] = [entry for entry in clusters if entry["cluster"].get("cluster_id") == cluster_id] or clusters
     cluster = document["clusters"][0]["cluster"]
     cluster.setdefault("options", {})["disable_key_availability_check"] = True
     if address:
         cluster["servers"] = [{"hostname": address, "port": _PORT, "enable": True}]
     original = os.open(path, os.O_PATH)
     folder = bytes(path.parent)
-    _call("mount", b"tmpfs", folder, b"tmpfs", ctypes.c_ulong(0), b"size=16m")
+    _call_libc("mount", b"tmpfs", folder, b"tmpfs", ctypes.c_ulong(0), b"size=16m")
     memory = os.open(folder, os.O_PATH)
     fcntl.fcntl(memory, fcntl.F_SETFD, 0)  # os.set_inheritable of Python 3.6 and 3.7 fails for O_PATH
     document.setdefault("logging", {}).update(log_type="file", log_file=f"/proc/self/fd/{memory}/log")
     path.write_text(json.dumps(document))
     path.chmod(0o644)
-    _call("mount", bytes(path), b"/proc/self/fd/%d" % original, None, ctypes.c_ulong(_MS_BIND), None)
-    _call("umount2", folder, _MNT_DETACH)
+    _call_libc("mount", bytes(path), b"/proc/self/fd/%d" % original, None, ctypes.c_ulong(_MS_BIND), None)
+    _call_libc("umount2", folder, _MNT_DETACH)
 
 
 def _listen(address: str) -> socket.socket:
@@ -124,15 +125,15 @@ def _relay(listener: socket.socket, address: str) -> None:
     """Connect each connection of the command to the HSM, through the host's network."""
     report = f"{CONNECTED}\n".encode()
     while True:
-        near = listener.accept()[0]
+        cli_socket = listener.accept()[0]
         try:
-            far = socket.create_connection((address, _PORT))
+            hsm_socket = socket.create_connection((address, _PORT))
         except OSError:
-            near.close()
+            cli_socket.close()
             continue
         os.write(1, report)
         report = b""
-        for source, target in ((near, far), (far, near)):
+        for source, target in ((cli_socket, hsm_socket), (hsm_socket, cli_socket)):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             threading.Thread(target=_copy, args=(source, target), daemon=True).start()
 
@@ -149,8 +150,8 @@ def _family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def _call(name: str, *arguments: object) -> None:
-    """Call a function of the C library."""
+def _call_libc(name: str, *arguments: object) -> None:
+    """Call a function of the C library, and raise OSError if it fails."""
     if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments):
         raise OSError(ctypes.get_errno(), f"{name}: {os.strerror(ctypes.get_errno())}")
 

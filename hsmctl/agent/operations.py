@@ -1,8 +1,12 @@
-"""Token operations beyond the listing, with python-pkcs11 on a module that the process has already initialized.
+"""The table of all operations, other than listings, that the token agent offers to hsmctl.
 
-`operations_create` creates objects, `operations_object` works on existing ones, and `operations_use` uses keys.
-python-pkcs11 is imported on first use. Permissions are not checked here. These files are sent to client hosts,
-where they run on Python 3.9 with python-pkcs11 0.9.4 too.
+The agent is the process that holds a PKCS#11 library. Its `Conversation` looks up the name of each request here, and
+calls the function with the library, the logged-in session and the request's arguments. `operations_create` creates
+objects, `operations_object` works on existing ones, `operations_use` uses keys, and the other two measure and test a
+token. Permissions are not checked here.
+
+python-pkcs11 is imported on first use. These files are sent to client hosts, so they must also run on Python 3.9 with
+python-pkcs11 0.9.4.
 """
 
 from __future__ import annotations
@@ -17,4 +21,4 @@ from hsmctl.agent.operations_probe import PROBES
 from hsmctl.agent.operations_use import USES
 
 OPERATIONS: Mapping[str, TokenOperation] = {**CREATING, **DESTROYING, **OBJECTS, **USES, **BENCHES, **PROBES}
-"""By request name."""
+"""The function for each operation, by the name that a request gives in `op`."""

@@ -1,7 +1,8 @@
-"""Measure a token's speed: C_SignInit and C_Sign, or C_EncryptInit and C_Encrypt, in a loop with prepared arguments.
+"""The token agent's operations for `key bench`, which measure how fast a token signs or encrypts.
 
-The key is a session key, created for this and gone with the conversation; keys stored on the token are always refused.
-Uses ctypes, because a few microseconds of Python matter when an operation takes sixty.
+hsmctl first requests `bench-key`, which creates a session key that disappears with the connection, and then `bench`,
+which uses the key in a loop. Keys that are stored on the token are always refused. The library is called through ctypes
+with prepared arguments, because a few microseconds of Python matter when an operation takes sixty.
 """
 
 from __future__ import annotations
@@ -18,19 +19,19 @@ from hsmctl.agent.operations_create import CURVES, ED25519
 from hsmctl.agent.operations_mechanism import prepare_mechanism
 from hsmctl.agent.operations_token import bytes_argument
 
-_ROOM = 8192
+_OUTPUT_BYTES = 8192
 _SAMPLES = 20_000
 """Maximum number of latencies kept; operations beyond it are still counted."""
-_LONGEST = 60.0
+_MOST_SECONDS = 60.0
 _MOST_THREADS = 64
-_PAIRS = {"sign": ("C_SignInit", "C_Sign"), "encrypt": ("C_EncryptInit", "C_Encrypt")}
+_FUNCTION_PAIRS = {"sign": ("C_SignInit", "C_Sign"), "encrypt": ("C_EncryptInit", "C_Encrypt")}
 _NO = b"\0"
 _YES = b"\1"
 _CKA_TOKEN = 0x001
 
 
 class _Attribute(NamedTuple):
-    """CK_ATTRIBUTE."""
+    """One attribute of a template: its CKA_* number and its raw value."""
 
     number: int
     value: bytes
@@ -39,12 +40,12 @@ class _Attribute(NamedTuple):
 _SESSION_KEY = (_Attribute(_CKA_TOKEN, _NO), _Attribute(0x002, _YES))
 """CKA_TOKEN false, CKA_PRIVATE true."""
 _SECRET = (*_SESSION_KEY, _Attribute(0x103, _YES), _Attribute(0x162, _NO))
-"""And CKA_SENSITIVE true, CKA_EXTRACTABLE false."""
+"""The attributes of `_SESSION_KEY`, with CKA_SENSITIVE true and CKA_EXTRACTABLE false."""
 _ENCRYPT = _Attribute(0x104, _YES)
 _SIGN = _Attribute(0x108, _YES)
 _VERIFY = _Attribute(0x10A, _YES)
 _SECRET_KEYS = {"aes": (0x1080, _ENCRYPT), "generic": (0x350, _SIGN)}
-"""CKM_AES_KEY_GEN and CKM_GENERIC_SECRET_KEY_GEN."""
+"""By kind of key, its mechanism (CKM_AES_KEY_GEN or CKM_GENERIC_SECRET_KEY_GEN) and its usage attribute."""
 
 
 def bench_key(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
@@ -57,45 +58,51 @@ def bench_key(module: Module, session: ModuleSession, args: Mapping[str, Any]) -
     size = str(args.get("size"))
     handle = WORD()
     if kind in _SECRET_KEYS and size.isdecimal():
-        number, use = _SECRET_KEYS[kind]
-        wanted = (*_SECRET, use, _Attribute(0x161, bytes(WORD(int(size) // 8))))
-        _generate(module, "C_GenerateKey", session, number, [wanted], handle)
+        mechanism, use = _SECRET_KEYS[kind]
+        template = (*_SECRET, use, _Attribute(0x161, bytes(WORD(int(size) // 8))))
+        _generate(module, "C_GenerateKey", session, mechanism, [template], handle)
     else:
-        number, domain = _domain(kind, size)
+        mechanism, domain = _pair_parameters(kind, size)
         public = (*_SESSION_KEY, _VERIFY, *domain)
         private = (*_SECRET, _SIGN)
-        _generate(module, "C_GenerateKeyPair", session, number, [public, private], WORD(), handle)
+        _generate(module, "C_GenerateKeyPair", session, mechanism, [public, private], WORD(), handle)
     return {"handle": handle.value}
 
 
 def bench(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """Use a session key repeatedly for `seconds` in `threads` sessions, and return the count and the latencies.
+    """Use a session key repeatedly, and return the number of operations and their latencies.
 
-    Raises:
-        Refused: The key is stored on the token, or the token refuses the operation.
+    Raises Refused if the key is stored on the token, or the token refuses the operation.
+
+    Args:
+        args: Has `how` (sign or encrypt), the key's `handle`, `mechanism`, `data`, `seconds`, and `threads`, each of
+            which gets a session.
     """
-    how = args.get("how")
+    operation = args.get("how")
     data = bytes_argument(args, "data")
     seconds = float(args.get("seconds") or 0)
     handle = int(args.get("handle") or 0)
     threads = int(args.get("threads") or 1)
-    if how not in _PAIRS or not 0 < seconds <= _LONGEST or not 1 <= threads <= _MOST_THREADS:
-        raise Refused("CKR_ARGUMENTS_BAD", f"cannot measure {how} for {seconds} s in {threads} threads")
+    if operation not in _FUNCTION_PAIRS or not 0 < seconds <= _MOST_SECONDS or not 1 <= threads <= _MOST_THREADS:
+        raise Refused("CKR_ARGUMENTS_BAD", f"cannot measure {operation} for {seconds} s in {threads} threads")
     _refuse_token_key(module, session, handle)
-    others = [module.open(session.slot_id) for _ in range(threads - 1)]
+    extra_sessions = [module.open(session.slot_id) for _ in range(threads - 1)]
     try:
-        works = [_prepare_work(module, each.handle, handle, how, args, data) for each in (session, *others)]
+        works = [
+            _prepare_work(module, thread_session.handle, handle, operation, args, data)
+            for thread_session in (session, *extra_sessions)
+        ]
         return _measure(works, seconds)
     finally:
-        for each in others:
-            module.close(each)
+        for extra_session in extra_sessions:
+            module.close(extra_session)
 
 
 BENCHES: Mapping[str, TokenOperation] = {"bench-key": bench_key, "bench": bench}
 
 
-def _domain(kind: str, size: str) -> tuple[int, tuple[_Attribute, ...]]:
-    """The mechanism that generates such a key pair, and the attributes that describe it."""
+def _pair_parameters(kind: str, size: str) -> tuple[int, tuple[_Attribute, ...]]:
+    """Return the mechanism that generates such a key pair, and the attributes for its size or curve."""
     if kind == "rsa" and size.isdecimal():
         return 0x0000, (_Attribute(0x121, bytes(WORD(int(size)))), _Attribute(0x122, b"\x01\x00\x01"))
     if kind == "ec" and size in CURVES:
@@ -109,18 +116,18 @@ def _generate(
     module: Module,
     name: str,
     session: ModuleSession,
-    number: int,
+    mechanism: int,
     templates: list[tuple[_Attribute, ...]],
     *handles: ctypes.c_ulong,
 ) -> None:
     """Call C_GenerateKey or C_GenerateKeyPair in the conversation's own session; the keys disappear with it."""
-    arguments: list[object] = [WORD(session.handle), (WORD * 3)(number, 0, 0)]
-    kept = []
+    arguments: list[object] = [WORD(session.handle), (WORD * 3)(mechanism, 0, 0)]
+    buffers = []
     for template in templates:
         packed = (WORD * (3 * len(template)))()
         for index, (attribute, value) in enumerate(template):
             buffer = ctypes.create_string_buffer(value, len(value))
-            kept.append(buffer)
+            buffers.append(buffer)
             packed[3 * index : 3 * index + 3] = [attribute, ctypes.addressof(buffer), len(value)]
         arguments += [packed, WORD(len(template))]
     module.call(name, *arguments, *map(ctypes.byref, handles))
@@ -137,56 +144,66 @@ class _Work(NamedTuple):
     """One operation with all of its arguments converted for ctypes in advance."""
 
     how: str
+    """The operation: sign or encrypt."""
     begin: Callable[..., int]
+    """C_SignInit or C_EncryptInit."""
     beginning: tuple[object, ...]
+    """The arguments of `begin`."""
     do: Callable[..., int]
+    """C_Sign or C_Encrypt."""
     doing: tuple[object, ...]
+    """The arguments of `do`."""
     length: ctypes.c_ulong
     """The buffer size before a call, the result's length after it."""
     kept: tuple[object, ...]
     """Objects that the arguments point to and that must stay alive."""
 
 
-def _prepare_work(module: Module, session: int, key: int, how: str, args: Mapping[str, Any], data: bytes) -> _Work:
-    ready = prepare_mechanism(args.get("mechanism") or {})
-    begin, do = (module.functions[name] for name in _PAIRS[how])
-    output = ctypes.create_string_buffer(_ROOM)
-    length = WORD(_ROOM)
-    mechanism = ready.packed()
-    if ready.written is not None:
-        begin = partial(_with_zero_iv, begin, ready.written)
-    beginning = (_word(session), ctypes.byref(mechanism), _word(key))
-    doing = (_word(session), data, _word(len(data)), ctypes.byref(output), ctypes.byref(length))
-    return _Work(how, begin, beginning, do, doing, length, (ready, mechanism))
+def _prepare_work(
+    module: Module, session: int, key: int, operation: str, args: Mapping[str, Any], data: bytes
+) -> _Work:
+    prepared = prepare_mechanism(args.get("mechanism") or {})
+    begin, perform = (module.functions[name] for name in _FUNCTION_PAIRS[operation])
+    output = ctypes.create_string_buffer(_OUTPUT_BYTES)
+    length = WORD(_OUTPUT_BYTES)
+    mechanism = prepared.packed()
+    if prepared.written is not None:
+        begin = partial(_with_zero_iv, begin, prepared.written)
+    begin_arguments = (_word(session), ctypes.byref(mechanism), _word(key))
+    perform_arguments = (_word(session), data, _word(len(data)), ctypes.byref(output), ctypes.byref(length))
+    return _Work(operation, begin, begin_arguments, perform, perform_arguments, length, (prepared, mechanism))
 
 
 def _with_zero_iv(begin: Callable[..., int], iv: ctypes.Array[ctypes.c_char], *arguments: object) -> int:
-    """Begin AES-GCM; CloudHSM takes only zeros as the IV, and overwrites them."""
+    """Zero the IV and begin AES-GCM. CloudHSM accepts only zeros as the IV, and overwrites them."""
     iv.raw = bytes(len(iv))
     return begin(*arguments)
 
 
 def _word(value: int) -> object:
-    """A CK_ULONG converted in advance, so that ctypes does not convert it in every call."""
+    """Convert a number to a CK_ULONG argument in advance, so that ctypes need not do so in every call."""
     return WORD.from_param(value)
 
 
 def _measure(works: list[_Work], seconds: float) -> dict[str, object]:
-    """Run all work in parallel until the time is up; a single piece of work runs without an additional thread."""
+    """Warm up, then repeat each piece of work on its own thread until the time is up, and merge the results.
+
+    A single piece of work runs on the calling thread.
+    """
     for work in works:
         _repeat(work, 0, 0)
     began = time.monotonic()
     samples = _SAMPLES // len(works)
     if len(works) == 1:
-        told = [_repeat(works[0], began + seconds, samples)]
+        results = [_repeat(works[0], began + seconds, samples)]
     else:
         from concurrent.futures import ThreadPoolExecutor
 
         with ThreadPoolExecutor(len(works)) as pool:
-            told = list(pool.map(lambda work: _repeat(work, began + seconds, samples), works))
+            results = list(pool.map(lambda work: _repeat(work, began + seconds, samples), works))
     spent = time.monotonic() - began
-    latencies = sorted(round(each, 7) for _, kept in told for each in kept)
-    return {"count": sum(count for count, _ in told), "began": began, "seconds": spent, "latencies": latencies}
+    latencies = sorted(round(latency, 7) for _, thread_latencies in results for latency in thread_latencies)
+    return {"count": sum(count for count, _ in results), "began": began, "seconds": spent, "latencies": latencies}
 
 
 def _repeat(work: _Work, end: float, samples: int) -> tuple[int, list[float]]:
@@ -195,17 +212,17 @@ def _repeat(work: _Work, end: float, samples: int) -> tuple[int, list[float]]:
     Both calls are written out here: after a signature, Python's code is no longer in the processor's caches, so every
     additional step in this loop costs measurable time.
     """
-    how, begin, beginning, do, doing, length, _ = work
+    operation, begin, begin_arguments, perform, perform_arguments, length, _ = work
     clock = time.monotonic
     latencies = []
     count = 0
-    room = _ROOM
+    output_bytes = _OUTPUT_BYTES
     now = clock()
     while True:
-        length.value = room
-        value = begin(*beginning) or do(*doing)
+        length.value = output_bytes
+        value = begin(*begin_arguments) or perform(*perform_arguments)
         if value:
-            raise Refused(ckr_name(value), f"{how} failed")
+            raise Refused(ckr_name(value), f"{operation} failed")
         after = clock()
         if count < samples:
             latencies.append(after - now)

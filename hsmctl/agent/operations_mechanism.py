@@ -1,7 +1,10 @@
-"""Mechanisms by name: a CKM_* name without its prefix, and its parameters by name.
+"""Converts a mechanism in a request to the token agent into the form that a PKCS#11 library takes.
 
-Parameters are raw structures (PKCS#11 3.1, section 6), because a token may write into them: CloudHSM writes the IV that
-it generates into CK_GCM_PARAMS, and python-pkcs11's own structure would point into an immutable object.
+A request gives a mechanism as JSON: a CKM_* name without its prefix, and its parameters by name, with bytes in hex. The
+agent's operations call `prepare_mechanism`, and pass the `Prepared` result to python-pkcs11 or directly to the library.
+
+Parameters are built as raw C structures (PKCS#11 3.1, section 6), because a token may write into them. CloudHSM writes
+the IV that it generates into CK_GCM_PARAMS, where python-pkcs11's own structure would point into an immutable object.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ _STANDARD: Mapping[str, int] = {
 }
 """Mechanisms of PKCS#11 3.2 that not every python-pkcs11 names."""
 NAMES = {number: name for name, number in (*_STANDARD.items(), *VENDOR.items())}
-"""The names of all those, by number."""
+"""The names of the mechanisms in `VENDOR` and `_STANDARD`, by number."""
 _HASHES: Mapping[str, tuple[int, int]] = {
     "sha1": (0x220, 1),
     "sha224": (0x255, 5),
@@ -45,7 +48,7 @@ _HASHES: Mapping[str, tuple[int, int]] = {
     "sha384": (0x260, 3),
     "sha512": (0x270, 4),
 }
-"""CKM_SHA* and CKG_MGF1_SHA*."""
+"""By the name of a hash, its CKM_SHA* and its CKG_MGF1_SHA*."""
 _CKD_NULL = 1
 _SALT_NULL = 1
 _SALT_DATA = 2
@@ -62,7 +65,7 @@ class Prepared:
     written: ctypes.Array[ctypes.c_char] | None = None
     """The buffer into which the token may write an IV."""
     kept: list[object] = field(default_factory=list)
-    """Objects that the parameter points to."""
+    """The buffers that the parameter points to, which must stay alive."""
 
     @property
     def arguments(self) -> dict[str, Any]:
@@ -70,7 +73,7 @@ class Prepared:
         return {"mechanism": self.mechanism, "mechanism_param": self.parameter}
 
     def packed(self) -> ctypes.Array[ctypes.c_ulong]:
-        """The mechanism as a CK_MECHANISM, valid as long as this object exists."""
+        """Return the mechanism as a CK_MECHANISM, which is valid as long as this object exists."""
         parameter = self.parameter or b""
         buffer = ctypes.create_string_buffer(parameter, len(parameter) or 1)
         self.kept.append(buffer)
@@ -78,7 +81,7 @@ class Prepared:
 
     @property
     def reply_fields(self) -> dict[str, str]:
-        """The IV after the call: the caller's, or the one that the token generated."""
+        """The field `iv` for the reply after AES-GCM: the caller's IV, or the one that the token generated."""
         if self.written is None:
             return {}
         return {"iv": self.written.raw.hex()}
@@ -92,43 +95,42 @@ def prepare_mechanism(raw: Mapping[str, Any]) -> Prepared:
     """
     name = str(raw.get("name"))
     try:
-        return _prepared(name, raw)
+        return _build_mechanism(name, raw)
     except (KeyError, TypeError, ValueError) as error:
         raise Refused("CKR_MECHANISM_PARAM_INVALID", f"invalid parameters for {name}: {error!r}") from error
 
 
-def _prepared(name: str, raw: Mapping[str, Any]) -> Prepared:
-    ready = Prepared(mechanism_named(name), None)
+def _build_mechanism(name: str, raw: Mapping[str, Any]) -> Prepared:
+    prepared = Prepared(mechanism_named(name), None)
     if name.endswith("PSS"):
         digest, mask = _hash_and_mask(raw)
-        ready.parameter = bytes((_WORD * 3)(digest, mask, int(raw["salt"])))
+        prepared.parameter = bytes((_WORD * 3)(digest, mask, int(raw["salt"])))
     elif name == "RSA_PKCS_OAEP":
-        ready.parameter = _oaep(ready, raw)
+        prepared.parameter = _oaep_parameters(prepared, raw)
     elif name == "RSA_AES_KEY_WRAP":
-        inner = ctypes.create_string_buffer(_oaep(ready, raw))
-        ready.kept.append(inner)
-        ready.parameter = bytes((_WORD * 2)(int(raw["aes_bits"]), ctypes.addressof(inner)))
+        inner = ctypes.create_string_buffer(_oaep_parameters(prepared, raw))
+        prepared.kept.append(inner)
+        prepared.parameter = bytes((_WORD * 2)(int(raw["aes_bits"]), ctypes.addressof(inner)))
     elif name.endswith("AES_GCM"):
-        ready.parameter = _gcm(ready, raw)
+        prepared.parameter = _gcm_parameters(prepared, raw)
     elif name == "AES_CTR":
-        ready.parameter = bytes(_WORD(128)) + _exactly(raw["iv"], 16)
+        prepared.parameter = bytes(_WORD(128)) + _bytes_of_length(raw["iv"], 16)
     elif name.startswith("AES_CBC"):
-        ready.parameter = _exactly(raw["iv"], 16)
+        prepared.parameter = _bytes_of_length(raw["iv"], 16)
     elif name.startswith("DES3_CBC"):
-        ready.parameter = _exactly(raw["iv"], 8)
+        prepared.parameter = _bytes_of_length(raw["iv"], 8)
     elif name.startswith("ECDH1"):
         point = bytes.fromhex(raw["public"])
-        ready.parameter = bytes((_WORD * 5)(_CKD_NULL, 0, 0, len(point), _copied(ready, point)))
+        prepared.parameter = bytes((_WORD * 5)(_CKD_NULL, 0, 0, len(point), _copy_to_buffer(prepared, point)))
     elif name == "HKDF_DERIVE":
-        ready.parameter = _hkdf(ready, raw)
-    return ready
+        prepared.parameter = _hkdf_parameters(prepared, raw)
+    return prepared
 
 
 def mechanism_named(name: str) -> Mechanism:
-    """python-pkcs11's enum member for a name. It accepts only members, so missing ones are created.
+    """Return python-pkcs11's enum member for a name; it accepts only members, so a missing one is created.
 
-    Raises:
-        Refused: The mechanism is unknown.
+    Raises Refused if the mechanism is unknown.
     """
     from pkcs11 import Mechanism
 
@@ -144,12 +146,12 @@ def mechanism_named(name: str) -> Mechanism:
 
 
 def offers(session: Session, name: str) -> bool:
-    """Whether the session's token lists a mechanism."""
+    """Return whether the session's token lists a mechanism."""
     return int(mechanism_named(name)) in set(map(int, session.token.slot.get_mechanisms()))
 
 
 def prepare_for_token(session: Session, raw: Mapping[str, Any]) -> Prepared:
-    """As `prepare_mechanism`; EdDSA and ML-DSA get CloudHSM's number if the token lists only that."""
+    """Prepare a mechanism, using CloudHSM's number for EdDSA or ML-DSA if the token lists only that."""
     name = raw.get("name")
     if name in ("EDDSA", "ML_DSA") and not offers(session, name) and offers(session, f"CLOUDHSM_{name}"):
         return prepare_mechanism({**raw, "name": f"CLOUDHSM_{name}"})
@@ -157,50 +159,65 @@ def prepare_for_token(session: Session, raw: Mapping[str, Any]) -> Prepared:
 
 
 def _hash_and_mask(raw: Mapping[str, Any]) -> tuple[int, int]:
+    """Return the CKM_* of a request's hash, and the CKG_* of its MGF1, which defaults to the same hash."""
     return _HASHES[raw["hash"]][0], _HASHES[raw.get("mgf") or raw["hash"]][1]
 
 
-def _oaep(ready: Prepared, raw: Mapping[str, Any]) -> bytes:
-    """CK_RSA_PKCS_OAEP_PARAMS."""
+def _oaep_parameters(prepared: Prepared, raw: Mapping[str, Any]) -> bytes:
+    """Return a CK_RSA_PKCS_OAEP_PARAMS."""
     digest, mask = _hash_and_mask(raw)
     label = bytes.fromhex(raw.get("label", ""))
-    return bytes((_WORD * 5)(digest, mask, 1, _copied(ready, label), len(label)))
+    return bytes((_WORD * 5)(digest, mask, 1, _copy_to_buffer(prepared, label), len(label)))
 
 
-def _gcm(ready: Prepared, raw: Mapping[str, Any]) -> bytes:
-    """CK_GCM_PARAMS. Without an IV the field holds zeros, into which CloudHSM writes the IV that it generates.
+def _gcm_parameters(prepared: Prepared, raw: Mapping[str, Any]) -> bytes:
+    """Return a CK_GCM_PARAMS. Without an IV it points to zeros, which CloudHSM overwrites with its own IV.
 
-    CLOUDHSM_AES_GCM puts its IV in front of the ciphertext and has no IV field.
+    CLOUDHSM_AES_GCM puts its IV in front of the ciphertext, and takes no IV here.
     """
     if raw["name"] == "CLOUDHSM_AES_GCM":
         aad = bytes.fromhex(raw.get("aad", ""))
-        return bytes((_WORD * 6)(0, 0, 0, _copied(ready, aad), len(aad), int(raw["tag_bits"])))
+        return bytes((_WORD * 6)(0, 0, 0, _copy_to_buffer(prepared, aad), len(aad), int(raw["tag_bits"])))
     iv = bytes.fromhex(raw.get("iv") or "") or bytes(_GCM_IV_BYTES)
     aad = bytes.fromhex(raw.get("aad", ""))
-    ready.written = ctypes.create_string_buffer(iv, len(iv))
-    ready.kept.append(ready.written)
-    address = ctypes.addressof(ready.written)
-    return bytes((_WORD * 6)(address, len(iv), len(iv) * 8, _copied(ready, aad), len(aad), int(raw["tag_bits"])))
+    prepared.written = ctypes.create_string_buffer(iv, len(iv))
+    prepared.kept.append(prepared.written)
+    address = ctypes.addressof(prepared.written)
+    return bytes(
+        (_WORD * 6)(address, len(iv), len(iv) * 8, _copy_to_buffer(prepared, aad), len(aad), int(raw["tag_bits"]))
+    )
 
 
-def _hkdf(ready: Prepared, raw: Mapping[str, Any]) -> bytes:
-    """CK_HKDF_PARAMS for both steps, extract and expand. The two booleans fill one word; no key is used as the salt."""
+def _hkdf_parameters(prepared: Prepared, raw: Mapping[str, Any]) -> bytes:
+    """Return a CK_HKDF_PARAMS for both extract and expand. A request calls the salt `seasoning`.
+
+    The structure's two booleans share one word. No key is used as the salt.
+    """
     salt, info = (bytes.fromhex(raw.get(name, "")) for name in ("seasoning", "info"))
-    kind = _SALT_DATA if salt else _SALT_NULL
-    numbers = (_HASHES[raw["hash"]][0], kind, _copied(ready, salt), len(salt), 0, _copied(ready, info), len(info))
+    salt_type = _SALT_DATA if salt else _SALT_NULL
+    numbers = (
+        _HASHES[raw["hash"]][0],
+        salt_type,
+        _copy_to_buffer(prepared, salt),
+        len(salt),
+        0,
+        _copy_to_buffer(prepared, info),
+        len(info),
+    )
     return b"\1\1".ljust(ctypes.sizeof(_WORD), b"\0") + bytes((_WORD * len(numbers))(*numbers))
 
 
-def _copied(ready: Prepared, data: bytes) -> int:
-    """Copy data and return its address, valid as long as the mechanism; 0 for no data."""
+def _copy_to_buffer(prepared: Prepared, data: bytes) -> int:
+    """Copy data to a buffer that lives as long as the mechanism, and return its address; 0 for no data."""
     if not data:
         return 0
     buffer = ctypes.create_string_buffer(data, len(data))
-    ready.kept.append(buffer)
+    prepared.kept.append(buffer)
     return ctypes.addressof(buffer)
 
 
-def _exactly(text: str, size: int) -> bytes:
+def _bytes_of_length(text: str, size: int) -> bytes:
+    """Decode hex, and raise ValueError unless the result has this many bytes."""
     data = bytes.fromhex(text)
     if len(data) != size:
         raise ValueError(f"{len(data)} bytes instead of {size}")

@@ -1,4 +1,9 @@
-"""Operations on existing objects: find, read public values, wrap, change, destroy; and the description of a token."""
+"""The token agent's operations on existing objects: find, read public values, wrap, change and destroy.
+
+The description of a token is here too. The agent is the process that holds a PKCS#11 library for hsmctl. Each operation
+gets that library (`module`), a logged-in session and the JSON arguments of a request, and returns the reply. The
+arguments `key` and `by` identify an object by its class, id, label and fingerprint, and not by a handle.
+"""
 
 from __future__ import annotations
 
@@ -33,28 +38,26 @@ _NUMBERS = numbers("""
     application 010 value 011 object_id 012 issuer 081 serial_number 082 subject 101 modulus 120 public_exponent 122
     ec_params 180 ec_point 181
 """)
-"""The numbers of those attributes, CKA_*."""
+"""The CKA_* numbers of the attributes in `_PUBLIC_VALUES`."""
 WITHOUT_PACKAGE = ("find", "read")
 """The operations that do not need python-pkcs11."""
 
 
 def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """The token objects that have the attributes of `template`, as they are listed; with `most`, only so many.
+    """Return the token objects that match the argument `template`, as listed; at most `most`, if that is given.
 
-    Raises:
-        Refused: The template is invalid.
+    Raises Refused if the template is invalid.
     """
-    names = args.get("template") or {}
-    handles = module.direct.find(session.handle, search_template(names))
+    search_attributes = args.get("template") or {}
+    handles = module.direct.find(session.handle, search_template(search_attributes))
     keys = module.reader(session).page(handles[: args.get("most")])
-    return {"keys": [key for key in keys if has_names(key, names)]}
+    return {"keys": [key for key in keys if has_names(key, search_attributes)]}
 
 
 def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """The public values of one object, in hex; missing ones are left out.
+    """Return the public values of the object that `key` identifies, in hex; missing ones are left out.
 
-    Raises:
-        Refused: The object does not exist.
+    Raises Refused if the object does not exist.
     """
     reference = args.get("key") or {}
     handle = find_handle(module, session, reference, any_equal=reference.get("class") != _CKO_DATA)
@@ -72,12 +75,12 @@ def wrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     """
     with open_session(module, session) as token:
         reader = module.reader(session)
-        by, key = (find_one(token, reader, args.get(name) or {}) for name in ("by", "key"))
-        if not hasattr(by, "wrap_key"):
+        wrapping_key, key = (find_one(token, reader, args.get(name) or {}) for name in ("by", "key"))
+        if not hasattr(wrapping_key, "wrap_key"):
             raise Refused("CKR_KEY_FUNCTION_NOT_PERMITTED", "the key has no permission to wrap")
-        how = prepare_mechanism(args.get("mechanism") or {})
-        wrapped = module.direct.wrap(by.session.handle, how.packed(), by.handle, key.handle)
-        return {"data": wrapped.hex(), **how.reply_fields}
+        mechanism = prepare_mechanism(args.get("mechanism") or {})
+        wrapped = module.direct.wrap(wrapping_key.session.handle, mechanism.packed(), wrapping_key.handle, key.handle)
+        return {"data": wrapped.hex(), **mechanism.reply_fields}
 
 
 def destroy(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
@@ -103,18 +106,18 @@ def change(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     """
     reader = module.reader(session)
     reference = args.get("key") or {}
-    wanted = args.get("template") or {}
+    new_attributes = args.get("template") or {}
     # A new label or id tells equal objects apart, so any of them can get it.
-    any_equal = not {"label", "id"}.isdisjoint(wanted)
+    any_equal = not {"label", "id"}.isdisjoint(new_attributes)
     if reference.get("class") == CERTIFICATE:
         handle = find_handle(module, session, reference, any_equal=any_equal)
-        module.direct.change_certificate(session.handle, handle, packed(template(wanted)))
+        module.direct.change_certificate(session.handle, handle, packed(template(new_attributes)))
         return {"keys": [reader.read(handle)]}
     with open_session(module, session) as token:
-        item = find_one(token, reader, reference, any_equal=any_equal)
-        for attribute, value in template(wanted).items():
-            item[attribute] = value
-        return {"keys": [reader.read(item.handle)]}
+        token_object = find_one(token, reader, reference, any_equal=any_equal)
+        for attribute, value in template(new_attributes).items():
+            token_object[attribute] = value
+        return {"keys": [reader.read(token_object.handle)]}
 
 
 def token(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:  # noqa: ARG001 - an operation
@@ -123,7 +126,7 @@ def token(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> di
     return {
         **module.slot(session.slot_id)._asdict(),
         "library": module.manufacturer(),
-        "mechanisms": [_mechanism(module, session.slot_id, number) for number in mechanisms],
+        "mechanisms": [_describe_mechanism(module, session.slot_id, number) for number in mechanisms],
     }
 
 
@@ -132,18 +135,21 @@ DESTROYING: Mapping[str, TokenOperation] = {"destroy": destroy}
 CHANGING: Mapping[str, TokenOperation] = {"change": change}
 """Operations that may change a token object."""
 OBJECTS: Mapping[str, TokenOperation] = {"find": find, "read": read, "wrap": wrap, "token": token, **CHANGING}
-"""The other operations of this module."""
+"""All operations of this module except `destroy`."""
 
 
-def _mechanism(module: Module, slot_id: int, mechanism: int) -> dict[str, Any]:
-    """A mechanism's number, key sizes and uses. Its name is empty if python-pkcs11 has to tell it."""
-    told = {"number": mechanism, "name": NAMES.get(mechanism, "")}
+def _describe_mechanism(module: Module, slot_id: int, mechanism: int) -> dict[str, Any]:
+    """Return a mechanism's number, key sizes and uses.
+
+    The name is set only for mechanisms that python-pkcs11 may not know; hsmctl looks up the others.
+    """
+    description = {"number": mechanism, "name": NAMES.get(mechanism, "")}
     try:
         least, most, flags = module.direct.mechanism_info(slot_id, mechanism)
     except Refused:
-        return {**told, "least": None, "most": None, "uses": []}
+        return {**description, "least": None, "most": None, "uses": []}
     uses = [use for use, flag in _USES.items() if flags & flag]
-    return {**told, "least": least, "most": most, "uses": uses}
+    return {**description, "least": least, "most": most, "uses": uses}
 
 
 _USES = {
@@ -158,4 +164,4 @@ _USES = {
     "unwrap": 0x40000,
     "derive": 0x80000,
 }
-"""CKF_*."""
+"""The CKF_* flag of CK_MECHANISM_INFO for each use."""

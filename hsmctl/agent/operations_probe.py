@@ -1,6 +1,8 @@
-"""Test which mechanisms work, by trying each once with session keys, which disappear with the session.
+"""The token agent's operation `probe`, which tests which mechanisms of a token work, for `token doctor`.
 
-A token may list mechanisms that fail, and support some that it does not list. No object on the token is touched.
+A token may list mechanisms that fail, and support some that it does not list, so each is tried once. Only session keys
+are used, which disappear with the session; no stored object is touched. For each type of key, a generator creates a key
+and yields the attempts that use it.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ _SYMMETRIC: tuple[Mapping[str, Any], ...] = (
     {"name": "AES_GCM", **_GCM},
     {"name": "AES_ECB"},
 )
-_OWN_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_NO_PAD", "CLOUDHSM_AES_KEY_WRAP_ZERO_PAD")
+_CLOUDHSM_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_NO_PAD", "CLOUDHSM_AES_KEY_WRAP_ZERO_PAD")
 _RSA: tuple[Mapping[str, Any], ...] = (
     {"name": "RSA_PKCS"},
     {"name": "SHA256_RSA_PKCS"},
@@ -46,7 +48,7 @@ Try = tuple[str, str, Callable[[], bool]]
 
 
 def probe(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:  # noqa: ARG001 - an operation
-    """Return the result of every attempt: `ok`, `wrong`, or the return value's name."""
+    """Return the result of every attempt: `ok`, `wrong` for a wrong output, or the name of the return value."""
     with open_session(module, session) as token:
         return {"tried": [_run_attempt(*attempt) for attempt in _attempts(module, token)]}
 
@@ -54,44 +56,44 @@ def probe(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> di
 PROBES: Mapping[str, TokenOperation] = {"probe": probe}
 
 
-def _run_attempt(name: str, what: str, attempt: Callable[[], bool]) -> dict[str, str]:
+def _run_attempt(name: str, key_description: str, attempt: Callable[[], bool]) -> dict[str, str]:
     from pkcs11 import PKCS11Error
 
     try:
-        ended = "ok" if attempt() else "wrong"
+        outcome = "ok" if attempt() else "wrong"
     except PKCS11Error as error:
-        ended = ckr_of(error)
+        outcome = ckr_of(error)
     except Refused as refused:
-        ended = refused.ckr
-    return {"mechanism": name, "on": what, "ended": ended}
+        outcome = refused.ckr
+    return {"mechanism": name, "on": key_description, "ended": outcome}
 
 
 def _attempts(module: Module, token: pkcs11.Session) -> Iterator[Try]:
-    yield from _with_aes(module, token)
-    yield from _with_hmac(token)
-    yield from _with_rsa(module, token)
+    yield from _aes_attempts(module, token)
+    yield from _hmac_attempts(token)
+    yield from _rsa_attempts(module, token)
     for curve in CURVES:
-        yield from _with_curve(token, curve)
-    yield from _with_ed25519(token)
+        yield from _curve_attempts(token, curve)
+    yield from _ed25519_attempts(token)
 
 
-def _try_generate(make: Callable[[], Any]) -> tuple[Any, Callable[[], bool]]:
-    """Generate a key, and return it with an attempt that reports the outcome."""
+def _try_generate(generate: Callable[[], Any]) -> tuple[Any, Callable[[], bool]]:
+    """Generate a key, and return it with an attempt that succeeds; or None with one that raises the error."""
     from pkcs11 import PKCS11Error
 
     try:
-        made = make()
+        key = generate()
     except PKCS11Error as error:
-        failed = error
+        generation_error = error
 
         def fail() -> bool:
-            raise failed
+            raise generation_error
 
         return None, fail
-    return made, lambda: True
+    return key, lambda: True
 
 
-def _with_aes(module: Module, token: pkcs11.Session) -> Iterator[Try]:
+def _aes_attempts(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import Attribute, KeyType, MechanismFlag
 
     uses = MechanismFlag.ENCRYPT | MechanismFlag.DECRYPT | MechanismFlag.SIGN | MechanismFlag.VERIFY
@@ -102,14 +104,18 @@ def _with_aes(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     if key is None:
         return
     for mechanism in _SYMMETRIC:
-        yield str(mechanism["name"]), "AES-256", partial(_decrypts, module, key, mechanism)
-    yield "AES_CMAC", "AES-256", lambda: _signs(key, key, {"name": "AES_CMAC"})
-    # CloudHSM lists the standard key wraps and refuses them; hsmctl uses its own there.
-    for name in _OWN_WRAPS if offers(token, _OWN_WRAPS[-1]) else ("AES_KEY_WRAP", "AES_KEY_WRAP_PAD", *_OWN_WRAPS):
-        yield name, "AES-256", partial(_wraps, module, key, name)
+        yield str(mechanism["name"]), "AES-256", partial(_can_decrypt, module, key, mechanism)
+    yield "AES_CMAC", "AES-256", lambda: _can_sign(key, key, {"name": "AES_CMAC"})
+    # CloudHSM lists the standard key wraps and refuses them; hsmctl uses its vendor wraps there.
+    for name in (
+        _CLOUDHSM_WRAPS
+        if offers(token, _CLOUDHSM_WRAPS[-1])
+        else ("AES_KEY_WRAP", "AES_KEY_WRAP_PAD", *_CLOUDHSM_WRAPS)
+    ):
+        yield name, "AES-256", partial(_can_wrap, module, key, name)
 
 
-def _with_hmac(token: pkcs11.Session) -> Iterator[Try]:
+def _hmac_attempts(token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import KeyType, MechanismFlag
 
     uses = MechanismFlag.SIGN | MechanismFlag.VERIFY
@@ -119,10 +125,10 @@ def _with_hmac(token: pkcs11.Session) -> Iterator[Try]:
     )
     yield "GENERIC_SECRET_KEY_GEN", "512 bits", attempt
     for name in _HMACS if key else ():
-        yield name, "512 bits", partial(_signs, key, key, {"name": name})
+        yield name, "512 bits", partial(_can_sign, key, key, {"name": name})
 
 
-def _with_rsa(module: Module, token: pkcs11.Session) -> Iterator[Try]:
+def _rsa_attempts(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import KeyType
 
     pair, attempt = _try_generate(lambda: token.generate_keypair(KeyType.RSA, 2048))
@@ -131,12 +137,16 @@ def _with_rsa(module: Module, token: pkcs11.Session) -> Iterator[Try]:
         return
     public, private = pair
     for mechanism in _RSA:
-        yield str(mechanism["name"]), "RSA-2048", partial(_signs, private, public, mechanism)
+        yield str(mechanism["name"]), "RSA-2048", partial(_can_sign, private, public, mechanism)
     for mechanism in _OAEP:
-        yield "RSA_PKCS_OAEP", f"RSA-2048 {mechanism['hash']}", partial(_decrypts, module, public, mechanism, private)
+        yield (
+            "RSA_PKCS_OAEP",
+            f"RSA-2048 {mechanism['hash']}",
+            partial(_can_decrypt, module, public, mechanism, private),
+        )
 
 
-def _with_curve(token: pkcs11.Session, curve: str) -> Iterator[Try]:
+def _curve_attempts(token: pkcs11.Session, curve: str) -> Iterator[Try]:
     from pkcs11 import Attribute, KeyType
 
     def make() -> Any:  # noqa: ANN401 - python-pkcs11's pair
@@ -148,41 +158,45 @@ def _with_curve(token: pkcs11.Session, curve: str) -> Iterator[Try]:
     if pair is None:
         return
     public, private = pair
-    yield "ECDSA", curve, lambda: _signs(private, public, {"name": "ECDSA"}, ecdsa_input(_DATA, CURVES[curve].hex()))
+    yield "ECDSA", curve, lambda: _can_sign(private, public, {"name": "ECDSA"}, ecdsa_input(_DATA, CURVES[curve].hex()))
     point = public[Attribute.EC_POINT].hex()
-    yield "ECDH1_DERIVE", curve, lambda: _derives(private, point)
+    yield "ECDH1_DERIVE", curve, lambda: _can_derive(private, point)
 
 
-def _with_ed25519(token: pkcs11.Session) -> Iterator[Try]:
+def _ed25519_attempts(token: pkcs11.Session) -> Iterator[Try]:
     def attempt(name: str) -> bool:
         public, private = generate_ed25519(token, {})
-        return _signs(private, public, {"name": name})
+        return _can_sign(private, public, {"name": name})
 
     yield from (
         (name, "Ed25519", partial(attempt, name)) for name in ("EDDSA", "CLOUDHSM_EDDSA") if offers(token, name)
     )
 
 
-def _decrypts(module: Module, key: Any, mechanism: Mapping[str, Any], other: Any = None) -> bool:  # noqa: ANN401 - python-pkcs11's keys
+def _can_decrypt(module: Module, key: Any, mechanism: Mapping[str, Any], other: Any = None) -> bool:  # noqa: ANN401 - python-pkcs11's keys
+    """Encrypt the test data with `key`, and return whether `other`, by default the same key, decrypts it."""
     prepared = prepare_mechanism(mechanism)
-    hidden = use_key(module, key, "encrypt", prepared, _DATA)
+    ciphertext = use_key(module, key, "encrypt", prepared, _DATA)
     with_iv = prepare_mechanism({**mechanism, **prepared.reply_fields})  # CloudHSM generates the IV of GCM
-    return bool((other or key).decrypt(hidden, **with_iv.arguments) == _DATA)
+    return bool((other or key).decrypt(ciphertext, **with_iv.arguments) == _DATA)
 
 
-def _wraps(module: Module, key: Any, name: str) -> bool:  # noqa: ANN401 - python-pkcs11's key
-    how = prepare_mechanism({"name": name})
-    return bool(module.direct.wrap(key.session.handle, how.packed(), key.handle, key.handle))
+def _can_wrap(module: Module, key: Any, name: str) -> bool:  # noqa: ANN401 - python-pkcs11's key
+    """Return whether the key can wrap itself with this mechanism."""
+    mechanism = prepare_mechanism({"name": name})
+    return bool(module.direct.wrap(key.session.handle, mechanism.packed(), key.handle, key.handle))
 
 
-def _signs(key: Any, public: Any, mechanism: Mapping[str, Any], data: bytes = _DATA) -> bool:  # noqa: ANN401 - python-pkcs11's keys
+def _can_sign(key: Any, public: Any, mechanism: Mapping[str, Any], data: bytes = _DATA) -> bool:  # noqa: ANN401 - python-pkcs11's keys
+    """Sign the data with `key`, and return whether `public` verifies the signature."""
     signature = key.sign(data, **prepare_mechanism(mechanism).arguments)
     return verify_with(public, prepare_mechanism(mechanism), data, signature)
 
 
-def _derives(private: Any, point: str) -> bool:  # noqa: ANN401 - python-pkcs11's key
+def _can_derive(private: Any, point: str) -> bool:  # noqa: ANN401 - python-pkcs11's key
+    """Return whether ECDH with this public point derives an AES key."""
     from pkcs11 import KeyType
 
-    how = prepare_mechanism({"name": "ECDH1_DERIVE", "public": point})
+    mechanism = prepare_mechanism({"name": "ECDH1_DERIVE", "public": point})
     template = derived_defaults(private.session, KeyType.AES)
-    return private.derive_key(KeyType.AES, 192, capabilities=0, template=template, **how.arguments) is not None
+    return private.derive_key(KeyType.AES, 192, capabilities=0, template=template, **mechanism.arguments) is not None

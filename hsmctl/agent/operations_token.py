@@ -1,4 +1,8 @@
-"""python-pkcs11 on a module that the process has already initialized: sessions, templates, and finding one object.
+"""Helpers for the token agent's operations: python-pkcs11 sessions, templates, and finding one object.
+
+The agent has already loaded and initialized the PKCS#11 library (`Module`), and python-pkcs11 is attached to it. A
+request identifies an object by a reference: its class, id and label, its fingerprint (`material`) and its flags
+(`attributes`).
 
 This file works around five problems of python-pkcs11. Its C_Initialize requests no locks, so it is never called. It
 asks for a function list of its own, which behind p11-kit is another connection without a login, so it is given the
@@ -46,7 +50,7 @@ _CKA_TOKEN = 0x001
 _NAMES = ("class", "id", "label")
 """The attributes that name an object."""
 _SEARCHABLE = numbers("class 000 id 102 label 003 key_type 100 check_value 090 modulus 120 ec_point 181 unwrap 107")
-"""CKA_*."""
+"""The attributes that a search may use, with their CKA_* numbers."""
 Template = dict["pkcs11.Attribute", Any]
 _BYTES = (
     "LABEL",
@@ -88,14 +92,17 @@ _UNMAPPED = "Unmapped error code "
 
 @contextmanager
 def open_session(module: Module, session: ModuleSession) -> Iterator[pkcs11.Session]:
-    """A read/write session of python-pkcs11 on the token that `session` is logged in to; its errors become Refused."""
+    """Open a read/write python-pkcs11 session on the token that `session` is logged in to.
+
+    Errors of python-pkcs11 inside the `with` block become Refused.
+    """
     from pkcs11 import PKCS11Error
 
     learn_key_types()
     try:
-        slot = next(slot for slot in _attached(module).get_slots() if slot.slot_id == session.slot_id)
-        with slot.get_token().open(rw=True, attribute_mapper=_mapper()) as ready:
-            yield ready
+        slot = next(slot for slot in _attach_library(module).get_slots() if slot.slot_id == session.slot_id)
+        with slot.get_token().open(rw=True, attribute_mapper=_attribute_mapper()) as pkcs11_session:
+            yield pkcs11_session
     except StopIteration:
         raise Refused("CKR_TOKEN_NOT_PRESENT", f"the token in slot {session.slot_id} is gone") from None
     except PKCS11Error as error:
@@ -113,36 +120,36 @@ def template(raw: Mapping[str, Any]) -> Template:
     # When it unwraps or derives a key, SoftHSM refuses every attribute that follows CKA_MODIFIABLE=false.
     names = sorted(raw, key=lambda name: name == "modifiable")
     try:
-        values = {_UNNAMED.get(name) or Attribute[name.upper()]: _value(name, raw[name]) for name in names}
+        values = {_UNNAMED.get(name) or Attribute[name.upper()]: _decode_value(name, raw[name]) for name in names}
         for attribute, value in values.items():
             # If python-pkcs11 cannot pack a value, it frees memory it never allocated, which ends the process. So test
             # first.
-            _mapper().pack_attribute(attribute, value)
+            _attribute_mapper().pack_attribute(attribute, value)
     except (AttributeError, KeyError, NotImplementedError, TypeError, ValueError, struct.error) as error:
         raise Refused("CKR_ARGUMENTS_BAD", f"invalid attributes: {error!r}") from error
     return values
 
 
 def packed(wanted: Template) -> dict[int, bytes]:
-    """A template as the C interface takes it."""
-    return {int(attribute): _mapper().pack_attribute(attribute, value) for attribute, value in wanted.items()}
+    """Convert a template of python-pkcs11 to raw values by CKA_* number, as the C interface takes them."""
+    return {int(attribute): _attribute_mapper().pack_attribute(attribute, value) for attribute, value in wanted.items()}
 
 
 def search_template(names: Mapping[str, Any]) -> dict[int, bytes]:
-    """The template that finds token objects by the `_SEARCHABLE` attributes. It does not need python-pkcs11.
+    """Return the raw template that finds token objects by `_SEARCHABLE` attributes, without python-pkcs11.
 
-    A library may refuse to search for an empty id or label, so the caller compares those with `has_names`.
+    A library may refuse to search for an empty id or label, so these are left out; the caller compares them with
+    `has_names`.
 
-    Raises:
-        Refused: It has another attribute, or a value of the wrong type.
+    Raises Refused for any other attribute, or a value of the wrong type.
     """
-    wanted = {_CKA_TOKEN: b"\1"}
+    raw_template = {_CKA_TOKEN: b"\1"}
     try:
-        for name, value in _searchable(names).items():
-            wanted[_SEARCHABLE[name]] = _search_value(name, value)
+        for name, value in _without_empty_values(names).items():
+            raw_template[_SEARCHABLE[name]] = _search_value(name, value)
     except (KeyError, TypeError, ValueError, struct.error) as error:
         raise Refused("CKR_ARGUMENTS_BAD", f"invalid attributes: {error!r}") from error
-    return wanted
+    return raw_template
 
 
 def _search_value(name: str, value: Any) -> bytes:  # noqa: ANN401 - JSON
@@ -154,52 +161,57 @@ def _search_value(name: str, value: Any) -> bytes:  # noqa: ANN401 - JSON
 
 
 def has_names(key: Mapping[str, Any] | None, names: Mapping[str, Any]) -> bool:
-    """Whether a found object still exists, and has the empty id or label that the search left out."""
+    """Return whether a found object still exists, and has the empty id or label that the search left out."""
     return key is not None and not any(key[name] for name in _NAMES if names.get(name) == "")
 
 
-def _searchable(names: Mapping[str, Any]) -> dict[str, Any]:
+def _without_empty_values(names: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in names.items() if value != ""}
 
 
 def find_one(
     session: pkcs11.Session, reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool = False
 ) -> Any:  # noqa: ANN401 - of python-pkcs11's many classes
-    """The one object with the reference's class, id and label, and its fingerprint if several objects share those.
+    """Return the one object that matches a reference's class, id and label.
 
-    Of several that also have the same fingerprint, the one with its `attributes`; with `any_equal`, any.
+    The fingerprint must match too, if the reference has one or several objects match. If several remain, their flags
+    decide.
 
-    Raises:
-        Refused: No object or several match. Nothing is done, because it could be the wrong object.
+    Raises Refused if no object or several match, so that nothing is done to the wrong object.
+
+    Args:
+        any_equal: Whether to take any of several objects that cannot be told apart.
     """
-    found: dict[Any, Any] = {item.handle: item for item in session.get_objects(_names(reference))}
-    return found[_chosen([*found], reader, reference, any_equal=any_equal)]
+    objects_by_handle: dict[Any, Any] = {item.handle: item for item in session.get_objects(_name_template(reference))}
+    return objects_by_handle[_choose_handle([*objects_by_handle], reader, reference, any_equal=any_equal)]
 
 
 def find_handle(
     module: Module, session: ModuleSession, reference: Mapping[str, Any], *, any_equal: bool = False
 ) -> int:
-    """The handle of the object that `find_one` finds."""
-    found = module.direct.find(session.handle, search_template({name: reference.get(name) for name in _NAMES}))
-    return _chosen(found, module.reader(session), reference, any_equal=any_equal)
+    """Return the handle of the object that `find_one` would find, without python-pkcs11."""
+    handles = module.direct.find(session.handle, search_template({name: reference.get(name) for name in _NAMES}))
+    return _choose_handle(handles, module.reader(session), reference, any_equal=any_equal)
 
 
-def _names(reference: Mapping[str, Any]) -> Template:
-    return template({**_searchable({name: reference.get(name) for name in _NAMES}), "token": True})
+def _name_template(reference: Mapping[str, Any]) -> Template:
+    """Return the python-pkcs11 template that searches for a reference's class, id and label."""
+    return template({**_without_empty_values({name: reference.get(name) for name in _NAMES}), "token": True})
 
 
-def _chosen(found: list[int], reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool) -> int:
-    material = reference.get("material")
+def _choose_handle(handles: list[int], reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool) -> int:
+    """Narrow the results of a search to one handle, as `find_one` describes."""
+    fingerprint = reference.get("material")
     if "" in (reference.get("id"), reference.get("label")):
-        found = [handle for handle in found if has_names(reader.read(handle), reference)]
-    if len(found) > 1 or material:
-        found = [handle for handle in found if _has_fingerprint(reader.read(handle), material)]
-    if len(found) > 1:
+        handles = [handle for handle in handles if has_names(reader.read(handle), reference)]
+    if len(handles) > 1 or fingerprint:
+        handles = [handle for handle in handles if _has_fingerprint(reader.read(handle), fingerprint)]
+    if len(handles) > 1:
         flags = reference.get("attributes")
-        found = [handle for handle in found if (reader.read(handle) or {}).get("attributes") == flags] or found
-    if len(found) != 1 and not (found and any_equal):
-        raise Refused("CKR_OBJECT_HANDLE_INVALID", f"{len(found) or 'no'} objects match")
-    return found[0]
+        handles = [handle for handle in handles if (reader.read(handle) or {}).get("attributes") == flags] or handles
+    if len(handles) != 1 and not (handles and any_equal):
+        raise Refused("CKR_OBJECT_HANDLE_INVALID", f"{len(handles) or 'no'} objects match")
+    return handles[0]
 
 
 def bytes_argument(args: Mapping[str, Any], name: str) -> bytes:
@@ -215,7 +227,7 @@ def bytes_argument(args: Mapping[str, Any], name: str) -> bytes:
 
 
 def ckr_of(error: pkcs11.PKCS11Error) -> str:
-    """The name of the return value for which python-pkcs11 raised this error."""
+    """Return the name of the return value for which python-pkcs11 raised this error."""
     text = str(error)
     kind = type(error).__name__
     if text.startswith(_UNMAPPED):
@@ -224,7 +236,8 @@ def ckr_of(error: pkcs11.PKCS11Error) -> str:
     return f"CKR_{name or 'GENERAL_ERROR'}"
 
 
-def _value(name: str, value: object) -> object:
+def _decode_value(name: str, value: object) -> object:
+    """Convert an attribute's JSON value: a text is hex, and a number or boolean stays as it is."""
     if isinstance(value, str):
         return bytes.fromhex(value)
     if isinstance(value, int) and name.upper() not in _BYTES:
@@ -233,7 +246,7 @@ def _value(name: str, value: object) -> object:
 
 
 def _has_fingerprint(key: Mapping[str, Any] | None, material: Mapping[str, str] | None) -> bool:
-    """Whether the object exists and has this fingerprint, or none if None is given."""
+    """Return whether the object exists and has this fingerprint; None matches an object without one."""
     return key is not None and key["material"] == material
 
 
@@ -251,8 +264,8 @@ def learn_key_types() -> None:
 
 
 @cache
-def _mapper() -> AttributeMapper:
-    """python-pkcs11's attribute conversion, with labels as bytes, and classes and key types as numbers."""
+def _attribute_mapper() -> AttributeMapper:
+    """Return python-pkcs11's attribute conversion, with labels as bytes, and classes and key types as numbers."""
     from pkcs11 import Attribute
     from pkcs11.attributes import AttributeMapper
 
@@ -267,22 +280,21 @@ def _mapper() -> AttributeMapper:
 
 
 @cache
-def _attached(module: Module) -> lib:
-    """The initialized module as a python-pkcs11 object that calls the same function list.
+def _attach_library(module: Module) -> lib:
+    """Return a python-pkcs11 library object that calls the function list of the initialized module.
 
     python-pkcs11 has no argument for the list, so it is written into the object's first field.
 
-    Raises:
-        Refused: This version of python-pkcs11 has other fields.
+    Raises Refused if this version of python-pkcs11 has other fields.
     """
     from pkcs11._pkcs11 import lib
 
     library = lib.__new__(lib, module.path)  # type: ignore[call-arg]  # loads it, without C_Initialize
     field = ctypes.c_void_p.from_address(id(library) + object.__basicsize__)
-    ours = ctypes.cast(module.table, ctypes.c_void_p)
-    if field.value != ours.value:
+    module_table = ctypes.cast(module.table, ctypes.c_void_p)
+    if field.value != module_table.value:
         function_lists = (lib.__mro__[1].__basicsize__ - object.__basicsize__) // ctypes.sizeof(field)
         if function_lists not in (1, 3):  # 0.10 added those of PKCS#11 3.0 and 3.2
             raise Refused(NOT_LOADED, f"this version of python-pkcs11 cannot use {module.path}")
-        field.value = ours.value
+        field.value = module_table.value
     return library

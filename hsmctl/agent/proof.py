@@ -1,13 +1,15 @@
-"""Proofs by challenge: every key processes an unpredictable number, and a digest of the result is returned.
+"""The token agent's listing `prove`, which shows whether keys on different HSMs have the same secret value.
 
-The mechanism depends on the key's type. A key never signs, decrypts or wraps data from the caller: its input is a hash
-of the run's nonce and the key's own name, or is computed from that hash. Standard library only: this file is sent to
-client hosts with inventory.py.
+Each key processes a challenge, and hsmctl compares the results, the proofs, across HSMs. The challenge is a hash of the
+run's nonce and the key's own name, or is computed from that hash, so a key never signs, decrypts or wraps data from the
+caller. The mechanism depends on the key's type.
 
-A key is listed with its `proof`: {kind, value, how, reason}. `digest` is the HMAC-SHA256, under the nonce, of a
-deterministic mechanism's output; `signature` is an ECDSA signature to verify; `public` is an EC point and `certificate`
-a whole certificate, both to verify with; `none` gives in `reason` why there is no proof. `how` names the mechanism:
-digests can be compared only if it is the same.
+A key is listed with its `proof`: {kind, value, how, reason}. The kind `digest` is the HMAC-SHA256, under the nonce, of
+a deterministic mechanism's output. `signature` is an ECDSA signature to verify. `public` is an EC point and
+`certificate` a whole certificate, both to verify with. `none` gives in `reason` why there is no proof. `how` names the
+mechanism; digests can be compared only if it is the same.
+
+Python 3.9 and the standard library only: this file is sent to client hosts.
 """
 
 from __future__ import annotations
@@ -34,11 +36,12 @@ Sleep = Callable[[float], object]
 def prove(
     module: Module, session: ModuleSession, args: Mapping[str, Any], sleep: Sleep = time.sleep
 ) -> Iterator[list[dict[str, Any]]]:
-    """Yield every token object as `inventory` lists it, with its proof.
+    """Yield the token's objects in batches, as `inventory` lists them, each with its proof.
 
-    Arguments: `nonce`, 32 bytes; `only`, the names of the keys that may be used, null for all; `per_second`, the
-    maximum number of keys used in a second, at least one, null for no limit; `among`, the names of the only
-    objects to read, null for all.
+    Args:
+        args: Has `nonce`, 32 bytes in hex, and three optional limits. `only` has the names of the keys that may be
+            used. `among` has the names of the objects to read. `per_second` is the most keys to use in a second, at
+            least one.
     """
     prover = _Prover(module, session, args, sleep)
     handles = module.find(session) if args.get("among") is None else _find_named(module, session, args["among"])
@@ -48,11 +51,14 @@ def prove(
 
 
 LISTINGS: Mapping[str, Listing] = {"prove": prove}
-"""By request name."""
+"""The listing of this module, by its request name."""
 
 
 def _find_named(module: Module, session: ModuleSession, names: Sequence[Name]) -> list[int]:
-    """Search for token objects. A library may refuse an empty id or label, so those are left out."""
+    """Return the handles of the token objects with these names.
+
+    An empty id or label is left out of the search, because a library may refuse it.
+    """
     handles = []
     for object_class, key_id, label in names:
         attributes = {
@@ -66,7 +72,7 @@ def _find_named(module: Module, session: ModuleSession, names: Sequence[Name]) -
 
 
 def challenge(nonce: bytes, name: Name) -> bytes:
-    """Return the input for the key with this name in the run with this nonce, 32 bytes."""
+    """Return the 32 bytes that the key with this name processes in the run with this nonce."""
     object_class = name[0]
     key_id = bytes.fromhex(name[1])
     label = bytes.fromhex(name[2])
@@ -75,18 +81,18 @@ def challenge(nonce: bytes, name: Name) -> bytes:
 
 
 def ecdsa_input(digest: bytes, ec_params: str | None) -> bytes:
-    """Return a 32-byte digest to sign, hashed again for a stronger curve, for which FIPS mode would refuse it."""
+    """Return the digest to sign; for P-384 and P-521 it is hashed again, as FIPS mode refuses 32 bytes there."""
     stronger_hash = {"06052b81040022": "sha384", "06052b81040023": "sha512"}.get(ec_params or "")  # P-384, P-521
     if stronger_hash:
         return hashlib.new(stronger_hash, digest).digest()
     return digest
 
 
-class _Way(NamedTuple):
-    """A mechanism with which a key can prove itself."""
+class _ProofMethod(NamedTuple):
+    """One way to compute a key's proof: a PKCS#11 function with a mechanism."""
 
     attribute: str
-    """The CKA_* that must be set."""
+    """The usage attribute, such as "sign", that the key must have."""
     function: str
     mechanism: int
 
@@ -106,47 +112,53 @@ _AES_ECB = 0x1081
 _ECDSA = 0x1041
 _VENDOR = 0x80000000
 """CloudHSM has some standard mechanisms under their number with this bit."""
-_WAYS: Mapping[tuple[int, int | None], Sequence[_Way]] = {
+_PROOF_METHODS: Mapping[tuple[int, int | None], Sequence[_ProofMethod]] = {
     (_SECRET, _AES): (
-        _Way("encrypt", "C_Encrypt", _AES_ECB),
-        _Way("sign", "C_Sign", 0x108A),  # CKM_AES_CMAC
-        _Way("decrypt", "C_Decrypt", _AES_ECB),
-        _Way("wrap", "C_WrapKey", 0x2109),  # CKM_AES_KEY_WRAP
-        _Way("wrap", "C_WrapKey", _VENDOR | 0x2109),
+        _ProofMethod("encrypt", "C_Encrypt", _AES_ECB),
+        _ProofMethod("sign", "C_Sign", 0x108A),  # CKM_AES_CMAC
+        _ProofMethod("decrypt", "C_Decrypt", _AES_ECB),
+        _ProofMethod("wrap", "C_WrapKey", 0x2109),  # CKM_AES_KEY_WRAP
+        _ProofMethod("wrap", "C_WrapKey", _VENDOR | 0x2109),
     ),
-    (_SECRET, _DES3): (_Way("encrypt", "C_Encrypt", 0x132), _Way("decrypt", "C_Decrypt", 0x132)),  # CKM_DES3_ECB
-    **{(_SECRET, key_type): (_Way("sign", "C_Sign", mechanism),) for key_type, mechanism in _HMACS.items()},
+    (_SECRET, _DES3): (
+        _ProofMethod("encrypt", "C_Encrypt", 0x132),
+        _ProofMethod("decrypt", "C_Decrypt", 0x132),
+    ),  # CKM_DES3_ECB
+    **{(_SECRET, key_type): (_ProofMethod("sign", "C_Sign", mechanism),) for key_type, mechanism in _HMACS.items()},
     (_PRIVATE, _RSA): (
-        _Way("sign", "C_Sign", 0x040),  # CKM_SHA256_RSA_PKCS
-        _Way("decrypt", "C_Decrypt", 0x009),  # CKM_RSA_PKCS_OAEP
+        _ProofMethod("sign", "C_Sign", 0x040),  # CKM_SHA256_RSA_PKCS
+        _ProofMethod("decrypt", "C_Decrypt", 0x009),  # CKM_RSA_PKCS_OAEP
     ),
-    (_PRIVATE, _EC): (_Way("sign", "C_Sign", _ECDSA),),
-    (_PRIVATE, _EDWARDS): (_Way("sign", "C_Sign", 0x1057), _Way("sign", "C_Sign", _VENDOR | 0x1057)),  # CKM_EDDSA
+    (_PRIVATE, _EC): (_ProofMethod("sign", "C_Sign", _ECDSA),),
+    (_PRIVATE, _EDWARDS): (
+        _ProofMethod("sign", "C_Sign", 0x1057),
+        _ProofMethod("sign", "C_Sign", _VENDOR | 0x1057),
+    ),  # CKM_EDDSA
 }
-"""By class and key type, best first. All except ECDSA give the same output for the same input."""
+"""The methods by class and key type, best first. All except ECDSA give the same output for the same input."""
 _USES = ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
 
 
 class _Prover:
-    """Makes the keys of one session prove themselves in one run."""
+    """Computes the proofs of one run in one session. `pause` is the seconds to wait before each use of a key."""
 
     def __init__(self, module: Module, session: ModuleSession, args: Mapping[str, Any], sleep: Sleep) -> None:
         self._call = module.call
         self._session = session.handle
         self._reader = module.reader(session)
         self._sleep = sleep
-        self._room = ctypes.create_string_buffer(_ROOM)
+        self._output_buffer = ctypes.create_string_buffer(_OUTPUT_BYTES)
         try:
             self._nonce = bytes.fromhex(args["nonce"])
             only = args.get("only")
             per_second = args.get("per_second")
-            self._only = None if only is None else {(name[0], name[1], name[2]) for name in only}
+            self._allowed_names = None if only is None else {(name[0], name[1], name[2]) for name in only}
             self.pause = 1 / per_second if per_second else 0.0
         except (IndexError, KeyError, TypeError, ValueError) as error:
             raise Refused("CKR_ARGUMENTS_BAD", "nonce, only or per_second is invalid") from error
         if len(self._nonce) != 32 or not 0 <= self.pause <= 1:
             raise Refused("CKR_ARGUMENTS_BAD", f"a nonce of {len(self._nonce)} bytes, {self.pause} s between two keys")
-        self._keyed = hmac.new(self._nonce, digestmod="sha256")
+        self._nonce_hmac = hmac.new(self._nonce, digestmod="sha256")
 
     def proved(self, handles: list[int]) -> list[dict[str, Any]]:
         """Return the objects as they are listed, with their proofs; those that are gone are left out."""
@@ -161,90 +173,102 @@ class _Prover:
             return _proof_of("certificate", self._reader.values["value"] or b"")
         if key["class"] not in (_PRIVATE, _SECRET):
             return _no_proof("it is not a usable key")
-        if self._only is not None and _name(key) not in self._only:
+        if self._allowed_names is not None and _name(key) not in self._allowed_names:
             return _no_proof("it was not selected for this check")
-        ways = _allowed_ways(key["class"], key["key_type"], key["attributes"])
-        if not ways or _is(key, "always_authenticate"):
-            return _no_proof(_why_not(key))
+        methods = _allowed_methods(key["class"], key["key_type"], key["attributes"])
+        if not methods or _has_attribute(key, "always_authenticate"):
+            return _no_proof(_reason_for_no_proof(key))
         if self.pause:
             self._sleep(self.pause)
-        return self._first_working_proof(ways, handle, key)
+        return self._first_working_proof(methods, handle, key)
 
-    def _first_working_proof(self, ways: Sequence[_Way], handle: int, key: Mapping[str, Any]) -> dict[str, str]:
+    def _first_working_proof(
+        self, methods: Sequence[_ProofMethod], handle: int, key: Mapping[str, Any]
+    ) -> dict[str, str]:
         """Return the proof by the first mechanism that the token supports."""
-        why = ""
-        for way in ways:
+        reason = ""
+        for method in methods:
             try:
-                output = self._output(way, handle, key)
+                output = self._process_challenge(method, handle, key)
             except Refused as refused:
-                why = str(refused)
+                reason = str(refused)
                 if refused.ckr != "CKR_MECHANISM_INVALID":
                     break
             else:
-                how = f"{way.attribute} {way.mechanism & ~_VENDOR:#x}"
-                if way.mechanism == _ECDSA:
-                    return _proof_of("signature", output, how)
-                keyed = self._keyed.copy()
-                keyed.update(output)
-                return _proof_of("digest", keyed.digest(), how)
-        return _no_proof(why)
+                method_name = f"{method.attribute} {method.mechanism & ~_VENDOR:#x}"
+                if method.mechanism == _ECDSA:
+                    return _proof_of("signature", output, method_name)
+                output_hmac = self._nonce_hmac.copy()
+                output_hmac.update(output)
+                return _proof_of("digest", output_hmac.digest(), method_name)
+        return _no_proof(reason)
 
-    def _output(self, way: _Way, handle: int, key: Mapping[str, Any]) -> bytes:
+    def _process_challenge(self, method: _ProofMethod, handle: int, key: Mapping[str, Any]) -> bytes:
         """Return the key's output for its challenge."""
-        given = challenge(self._nonce, _name(key))
-        if way.function == "C_WrapKey":
-            return self._prove_by_wrapping(way.mechanism, handle, given)
-        if way.function == "C_Decrypt" and key["key_type"] == _RSA:
-            return self._prove_by_decrypting(way.mechanism, handle, given)
-        if way.mechanism == _ECDSA:
-            given = ecdsa_input(given, key["ec_params"])
-        return self._use_key(way.function, _Field.of(way.mechanism), handle, given)
+        key_challenge = challenge(self._nonce, _name(key))
+        if method.function == "C_WrapKey":
+            return self._prove_by_wrapping(method.mechanism, handle, key_challenge)
+        if method.function == "C_Decrypt" and key["key_type"] == _RSA:
+            return self._prove_by_decrypting(method.mechanism, handle, key_challenge)
+        if method.mechanism == _ECDSA:
+            key_challenge = ecdsa_input(key_challenge, key["ec_params"])
+        return self._use_key(method.function, _Field.of(method.mechanism), handle, key_challenge)
 
     def _use_key(self, function: str, mechanism: _Field, handle: int, data: bytes) -> bytes:
         """Return the output of C_Encrypt, C_Decrypt or C_Sign for one input."""
-        output = self._room
-        length = _WORD(_ROOM)
+        output = self._output_buffer
+        length = _WORD(_OUTPUT_BYTES)
         self._call(f"{function}Init", self._session, ctypes.byref(mechanism), handle)
         self._call(function, self._session, data, len(data), output, ctypes.byref(length))
         return output.raw[: length.value]
 
-    def _prove_by_decrypting(self, mechanism: int, handle: int, given: bytes) -> bytes:
-        """Encrypt the challenge here with the public key, decrypt it with the private key, and return both."""
+    def _prove_by_decrypting(self, mechanism: int, handle: int, key_challenge: bytes) -> bytes:
+        """Encrypt the challenge in Python with the key's public values, and have the token decrypt it.
+
+        Return the modulus, the exponent and the decrypted bytes.
+        """
         parts = (self._reader.values[name] or b"" for name in ("modulus", "public_exponent"))
         modulus, exponent = (part.lstrip(b"\0") for part in parts)
         if not exponent or len(modulus) < _OAEP_BYTES:
             raise Refused("", "the key does not expose its modulus")
-        block = int.from_bytes(_oaep(given, len(modulus)), "big")
+        block = int.from_bytes(_oaep_pad(key_challenge, len(modulus)), "big")
         encrypted = pow(block, int.from_bytes(exponent, "big"), int.from_bytes(modulus, "big"))
-        sha1 = bytes((_WORD * 5)(0x220, 1, 1, 0, 0))  # CKM_SHA_1, CKG_MGF1_SHA1, CKZ_DATA_SPECIFIED, no label
+        oaep_parameters = bytes(
+            (_WORD * 5)(0x220, 1, 1, 0, 0)
+        )  # CKM_SHA_1, CKG_MGF1_SHA1, CKZ_DATA_SPECIFIED, no label
         data = encrypted.to_bytes(len(modulus), "big")
-        return modulus + exponent + self._use_key("C_Decrypt", _Field.of(mechanism, sha1), handle, data)
+        return modulus + exponent + self._use_key("C_Decrypt", _Field.of(mechanism, oaep_parameters), handle, data)
 
-    def _prove_by_wrapping(self, mechanism: int, handle: int, given: bytes) -> bytes:
-        """Create a session key with this value and wrap it."""
-        template = _session_key(given)
-        output = self._room
-        length = _WORD(_ROOM)
-        made = _WORD()
-        self._call("C_CreateObject", self._session, template, len(template), ctypes.byref(made))
+    def _prove_by_wrapping(self, mechanism: int, handle: int, key_challenge: bytes) -> bytes:
+        """Create a session key whose value is the challenge, and return it wrapped by the key."""
+        template = _session_key(key_challenge)
+        output = self._output_buffer
+        length = _WORD(_OUTPUT_BYTES)
+        session_key = _WORD()
+        self._call("C_CreateObject", self._session, template, len(template), ctypes.byref(session_key))
         try:
-            by = ctypes.byref(_Field.of(mechanism))
-            self._call("C_WrapKey", self._session, by, handle, made.value, output, ctypes.byref(length))
+            mechanism_pointer = ctypes.byref(_Field.of(mechanism))
+            self._call(
+                "C_WrapKey", self._session, mechanism_pointer, handle, session_key.value, output, ctypes.byref(length)
+            )
         finally:
-            self._call("C_DestroyObject", self._session, made.value)
+            self._call("C_DestroyObject", self._session, session_key.value)
         return output.raw[: length.value]
 
 
 @cache
-def _allowed_ways(object_class: int, key_type: int | None, attributes: int) -> Sequence[_Way]:
-    return [way for way in _WAYS.get((object_class, key_type), ()) if attributes & BITS[way.attribute]]
+def _allowed_methods(object_class: int, key_type: int | None, attributes: int) -> Sequence[_ProofMethod]:
+    """Return the methods that a key's usage attributes, a sum of `BITS`, permit."""
+    return [
+        method for method in _PROOF_METHODS.get((object_class, key_type), ()) if attributes & BITS[method.attribute]
+    ]
 
 
 def _name(key: Mapping[str, Any]) -> Name:
     return key["class"], key["id"], key["label"]
 
 
-def _is(key: Mapping[str, Any], attribute: str) -> bool:
+def _has_attribute(key: Mapping[str, Any], attribute: str) -> bool:
     """Return whether a listed key has this attribute set."""
     return bool(key["attributes"] & BITS[attribute])
 
@@ -257,19 +281,19 @@ def _no_proof(reason: str) -> dict[str, str]:
     return {"kind": "none", "value": "", "how": "", "reason": reason}
 
 
-def _why_not(key: Mapping[str, Any]) -> str:
-    """Return why a key cannot prove itself."""
-    if _is(key, "always_authenticate"):
+def _reason_for_no_proof(key: Mapping[str, Any]) -> str:
+    """Return why no proof can be computed for a key."""
+    if _has_attribute(key, "always_authenticate"):
         return "it asks for the PIN at every use"
-    if (key["class"], key["key_type"]) not in _WAYS:
+    if (key["class"], key["key_type"]) not in _PROOF_METHODS:
         return "keys of this type cannot be verified cryptographically"
-    uses = [use for use in _USES if _is(key, use)]
+    uses = [use for use in _USES if _has_attribute(key, use)]
     if uses:
         return f"it can only {' and '.join(uses)}"
     return "it has no permitted uses"
 
 
-def _oaep(message: bytes, size: int) -> bytes:
+def _oaep_pad(message: bytes, size: int) -> bytes:
     """Pad the message to `size` bytes (RFC 8017, 7.1.1, SHA-1, no label), with a seed derived from the message."""
     seed = _sha1(message)
     block = _sha1(b"") + bytes(size - len(message) - 42) + b"\1" + message
@@ -312,7 +336,7 @@ def _session_key(value: bytes) -> ctypes.Array[_Field]:
 
 
 _WORD = ctypes.c_ulong
-_ROOM = 4096
+_OUTPUT_BYTES = 4096
 """Output buffer size in bytes, larger than any output here."""
 _OAEP_BYTES = 32 + 42
 """The shortest modulus for which OAEP with SHA-1 can hold a challenge."""

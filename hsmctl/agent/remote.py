@@ -1,7 +1,10 @@
-"""The agent on a client host, where hsmctl is not installed and no file stays behind.
+"""The entry point of the token agent on a client host, where hsmctl is not installed.
 
-Standard input carries one line of JSON that describes what follows, then the agent's source code, then frames. Python
-3.9 and the standard library are enough to list, read and prove keys; the other operations need python-pkcs11.
+The agent loads a PKCS#11 library there and answers hsmctl's requests through one SSH session; no file stays behind.
+Standard input carries a header in JSON, then the agent's source code, which `boot.py` loads, then the requests as
+frames. A timer ends the process if hsmctl stops waiting.
+
+Python 3.9 and the standard library are enough to list, read and prove keys; the other operations need python-pkcs11.
 """
 
 from __future__ import annotations
@@ -40,7 +43,12 @@ class _PackageMissing(Refused):
 
 
 def main(header: Mapping[str, Any], read_exactly: ReadExactly) -> None:
-    """Answer requests until standard input ends; `header` describes the module and gives `version` and `seconds`."""
+    """Load the library and answer requests until standard input ends.
+
+    Args:
+        header: Has the library's path in `module`, its `environment` and `parameters`, hsmctl's `version`, and the
+            `seconds` that hsmctl will wait.
+    """
     limit_lifetime(header["seconds"])
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     os.environ.update(header["environment"])
@@ -51,7 +59,9 @@ def main(header: Mapping[str, Any], read_exactly: ReadExactly) -> None:
             module, version=header["version"], operations=operations, listings=LISTINGS, on_request=live_until_deadline
         )
 
-    answer_requests(read_exactly, reserve_output(), lambda: _start(header["module"], header["parameters"]), converse)
+    answer_requests(
+        read_exactly, reserve_output(), lambda: _load_module(header["module"], header["parameters"]), converse
+    )
 
 
 def limit_lifetime(seconds: float) -> None:
@@ -64,12 +74,13 @@ def limit_lifetime(seconds: float) -> None:
 
 
 def live_until_deadline(request: Mapping[str, Any]) -> None:
-    """Move the end of `limit_lifetime` to the deadline of a request."""
+    """Reset the timer of `limit_lifetime` to a request's deadline, unless standard input is closed."""
     if not _hung_up.is_set():
         signal.setitimer(signal.ITIMER_REAL, request["deadline_ms"] / 1000 + _GRACE_SECONDS)
 
 
 def _end_after_hangup() -> None:
+    """Wait until standard input is closed, then set the timer that ends the process."""
     hangup = select.poll()
     hangup.register(0, getattr(select, "POLLRDHUP", select.POLLHUP))  # only Linux has the first
     hangup.poll()
@@ -78,17 +89,17 @@ def _end_after_hangup() -> None:
 
 
 def _run_operation(name: str, module: Module, session: ModuleSession, args: Mapping[str, Any]) -> Mapping[str, object]:
+    """Run an operation by its name; import python-pkcs11 first if the operation needs it."""
     needs_package = name not in WITHOUT_PACKAGE and not args.get("only_to_show")
     if needs_package and (reason := _load_package_once()):
         raise _PackageMissing("", reason)
     return OPERATIONS[name](module, session, args)
 
 
-def _start(path: str, parameters: str) -> Module:
-    """Load and initialize the module. The library's own file serves as the lock, because nothing is written here.
+def _load_module(path: str, parameters: str) -> Module:
+    """Load and initialize the library. Its own file serves as SoftHSM's lock, so that no file is created.
 
-    Raises:
-        Refused: The module cannot be loaded or initialized.
+    Raises Refused if the library cannot be loaded or initialized.
     """
     try:
         library = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

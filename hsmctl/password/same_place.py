@@ -1,4 +1,9 @@
-"""Whether two texts name one place of a password: a secret or a parameter has a name and an ARN."""
+"""Decides whether two texts name the same stored password.
+
+A place is a text such as `file:PATH` or `secretsmanager:NAME`. A secret or an SSM parameter can be named by its ARN, or
+by a name that depends on the region and account in which it is looked up, so equal places can be spelled differently.
+`PasswordPlaces` uses the comparison to find the clusters that share a password.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +14,12 @@ from hsmctl.base.secret import Source, SourceKind, aws_source
 
 _ARN = re.compile(r"arn:[^:]+:[^:]+:(?P<region>[^:]+):(?P<account>[^:]+):(?:secret:|parameter)(?P<name>.+)")
 _RANDOM_END = re.compile(r"-[A-Za-z0-9]{6}$")
-"""Secrets Manager adds this to the name in an ARN, and also takes an ARN without it."""
+"""The suffix that Secrets Manager adds to the name in an ARN. It also accepts an ARN without it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """Says where a secret is, or where a name is looked up. What is unknown is None."""
+    """The region and account where a secret is, or where a name is looked up. None means unknown."""
 
     region: str | None = None
     account: str | None = None
@@ -26,12 +31,17 @@ class Location:
 
 
 def is_same_place(first: str, first_home: Location, second: str, second_home: Location) -> bool:
-    """Compare two places in the form of --sink; a name without an ARN is looked up in its home."""
+    """Return whether two places are the same; an unknown region or account matches any.
+
+    Args:
+        first_home: Where a name without an ARN in `first` is looked up.
+        second_home: The same for `second`.
+    """
     first_source = aws_source(first)
     second_source = aws_source(second)
     if not (first_source and second_source):
         return first == second
-    if first_source.kind is not second_source.kind or _field(first_source) != _field(second_source):
+    if first_source.kind is not second_source.kind or _json_field(first_source) != _json_field(second_source):
         return False
     first_location, first_names = _resolve(first_source, first_home)
     second_location, second_names = _resolve(second_source, second_home)
@@ -39,12 +49,13 @@ def is_same_place(first: str, first_home: Location, second: str, second_home: Lo
     return has_same_name and not first_location.differs_from(second_location)
 
 
-def _field(source: Source) -> str:
+def _json_field(source: Source) -> str:
+    """Return the field of a JSON secret that holds the password."""
     return source.json_field or "password"
 
 
 def _resolve(source: Source, home: Location) -> tuple[Location, tuple[str, ...]]:
-    """Return where a source is and the names that it may have there, first the one that is written."""
+    """Return where a source is, and the names that it may have there; the name as written comes first."""
     location = home
     name = source.aws_name
     if arn := _ARN.fullmatch(name):

@@ -1,4 +1,8 @@
-"""Reads every stored password of a context, without a login, to find those that cannot be read."""
+"""Tries to read every stored password of a context, to find those that cannot be read.
+
+`hsmctl doctor` shows the result. The passwords are only fetched from their sources, such as files or Secrets Manager.
+No login is tried, so no user can be locked.
+"""
 
 from __future__ import annotations
 
@@ -13,24 +17,27 @@ from hsmctl.connection import Service, is_stored
 
 
 class StoredSecret(NamedTuple):
-    """A password that the context says where to find."""
+    """A password whose source the context's settings name."""
 
     owner: str
-    """The user or the token."""
+    """The name of the user or the token."""
     source: Source
     is_optional: bool = False
-    """Whether its place comes from a name with `{cluster}`, and this cluster need not have the user."""
+    """Whether its source comes from a template with `{cluster}`, and this cluster need not have the user."""
     is_for_changes: bool = False
-    """Whether checks do without it, so that a viewer's role need not be allowed to read it."""
+    """Whether only changes need it, so that a read-only role may be denied access to it."""
 
 
 class StoredSecrets(Service):
-    """The passwords of the context's tokens and of its clusters."""
+    """Reads the stored passwords of the context's tokens and clusters."""
 
     def read_all(self, clusters: Sequence[Cluster]) -> dict[StoredSecret, HsmctlError | None]:
-        """Each place once, with its error. They are read in turn, because a command may ask at the terminal."""
+        """Read each source once, and return its error, or None if it could be read.
+
+        The sources are read one after another, because one that runs a command may prompt at the terminal.
+        """
         errors: dict[StoredSecret, HsmctlError | None] = {}
-        for secret in {secret.source: secret for secret in self._of(clusters)}.values():
+        for secret in {secret.source: secret for secret in self._list_secrets(clusters)}.values():
             try:
                 self.connection.secret(secret.source, Prompt(PromptKind.PASSWORD, secret.owner), None)
                 errors[secret] = None
@@ -38,15 +45,17 @@ class StoredSecrets(Service):
                 errors[secret] = error
         return errors
 
-    def _of(self, clusters: Sequence[Cluster]) -> Iterator[StoredSecret]:
+    def _list_secrets(self, clusters: Sequence[Cluster]) -> Iterator[StoredSecret]:
         for token in self.context.tokens:
             if token.password and is_stored(token.password) and not is_template(token.password):
                 yield StoredSecret(token.user or token.name, token.password)
         for cluster in clusters:
             context = self.connection.context_of(cluster)
-            needed = [user.lower() for user in context.checked_users]
+            checked_users = [user.lower() for user in context.checked_users]
             for user, source in (*context.passwords.items(), (context.user, context.password)):
                 if source and is_stored(source):
-                    shared = self.context.passwords.get(user)
-                    is_optional = user.lower() not in needed and shared is not None and is_template(shared)
-                    yield StoredSecret(user, source, is_optional, is_for_changes=user.lower() not in needed)
+                    context_source = self.context.passwords.get(user)
+                    is_optional = (
+                        user.lower() not in checked_users and context_source is not None and is_template(context_source)
+                    )
+                    yield StoredSecret(user, source, is_optional, is_for_changes=user.lower() not in checked_users)

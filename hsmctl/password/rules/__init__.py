@@ -1,1 +1,1 @@
-"""What follows from the place and the history of a password."""
+"""Decides what to advise about a stored password, from its place and its history. It does no I/O."""

@@ -1,7 +1,11 @@
-"""What to do about a stored password that may be outdated.
+"""Advises what to do about a stored password that may be outdated, for example after a refused login.
 
-The advice never sets that password on the HSMs: it may have been replaced because it leaked, and applications that
-have the new one would lock the user. Nor does it change a place that another cluster reads.
+`PasswordPlaces` fills in a `StoredPassword`, whose `history` and `fix` go into the message for the operator. A place is
+a text that names a store, such as `secretsmanager:hsm/app`; the context is the group of settings that says which place
+is read.
+
+The advice is never to set the stored password on the HSMs: it may have been replaced because it leaked, and
+applications that have the new one would lock the user. Nor does the advice change a place that another cluster reads.
 """
 
 from __future__ import annotations
@@ -21,40 +25,41 @@ class LastChange:
 
     at: datetime
     place: str
-    """Where that password was stored, in the form of --sink; empty if hsmctl did not store it."""
+    """The place where that password was stored; empty if hsmctl did not store it."""
     left_in: str = ""
-    """The store of the context that kept the old password."""
+    """The context's place that still has the old password; empty if there is none."""
     open_operation: str = ""
-    """The id of the operation, if it can be resumed."""
+    """The id of the change, if it is unfinished and can be resumed; otherwise empty."""
     is_pending: bool = False
-    """Whether the new password is still beside the place, which holds the old one."""
+    """Whether the new password still waits beside the place, which holds the old one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredPassword:
-    """Where the context reads a user's password."""
+    """Where the context reads a user's password, who else reads it there, and when it was last set."""
 
     user: str
     place: str = ""
-    """In the form of --sink; empty for a prompt or a command."""
+    """The place that the context reads; empty for a prompt or a command."""
     name_place: str = ""
-    """The command that names another place for this cluster alone; empty if the place's readers are unknown."""
+    """The command that sets another place for this cluster alone; empty if the readers are unknown."""
     shared_with: tuple[str, ...] = ()
     """The other clusters, and contexts, that read the same source."""
     is_restored: bool = False
     """Whether the cluster was made from a backup."""
     change: LastChange | None = None
+    """The last change by hsmctl; None if the journal has none."""
 
     @property
     def moved_to(self) -> str:
-        """Return where hsmctl stored the password last, if the context does not read it there."""
+        """Return where hsmctl last stored the password, if the context reads another place; else empty."""
         if self.change and self.change.place != self.place:
             return self.change.place
         return ""
 
     @property
     def history(self) -> str:
-        """Return what the journal knows."""
+        """Return a sentence on when the password was last set, according to the journal."""
         if self.change is None and self.is_restored:
             return "This cluster has the password of the time of its backup, unless someone has changed it."
         if self.change is None:
@@ -70,7 +75,7 @@ class StoredPassword:
 
     @property
     def fix(self) -> Fix:
-        """Return how the context gets the current password."""
+        """Return the next step after which the context reads the current password."""
         if self.change and self.change.open_operation:
             return Fix(command=Command("operation resume", self.change.open_operation, cluster=None))
         if self.change and self.change.is_pending:
@@ -88,5 +93,6 @@ class StoredPassword:
         return Fix(says=f"enter the current password of {self.user} in the source that the context names")
 
     def _own_place_fix(self, password: str) -> Fix:
+        """Return the advice to give the cluster its own place; `password` describes what to store there."""
         says = f"store {password} in a new place, because the present one is also read for {some(self.shared_with)}"
         return Fix(says=says, command=self.name_place)
