@@ -1,7 +1,7 @@
 """Reads, generates and saves the passwords of HSM users, for the steps that set a password.
 
 A new password is saved and read back before it is set on the HSMs, so that it cannot be lost. A place is a text that
-names a store, such as `file:/media/a/admin`; plans record places and never passwords. An empty place means that the
+names a store, such as `file:/media/a/admin`; plans record places and never passwords. The place "" means that the
 password is typed. A source is where the context's settings say a password is read from, and a sink is a place given
 with --sink.
 
@@ -136,11 +136,10 @@ class Passwords(Service):
     def provided(self, place: str, user: str, cluster: Cluster | str | None, *, pending: bool = False) -> Wait[Secret]:
         """Return the password to set: the one in the place, or else a new one, which is saved there first.
 
-        If the place is empty, the password is typed.
-
         Raises UsageError if CloudHSM does not accept the password, or the two typed ones differ.
 
         Args:
+            place: Where the password is stored; with "", it is typed instead.
             pending: Whether to use the store beside the place that holds the user's next password during a rotation.
         """
         if not place:

@@ -65,7 +65,7 @@ class SetupResult:
 
     @property
     def exit_code(self) -> ExitCode:
-        """The exit code of the worst check; at least PARTIAL if `has_failed` is set, unless a check says NO."""
+        """The worst exit code of the checks; `has_failed` counts as a check with the code PARTIAL."""
         codes = {check.verdict.exit_code for check in self.checks}
         if self.has_failed:
             codes.add(ExitCode.PARTIAL)
