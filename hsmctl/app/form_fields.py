@@ -1,4 +1,9 @@
-"""A command as a form: its fields, the values filled in, and the result."""
+"""The data types of the terminal UI's forms, and the conversion of a filled-in form to a command line.
+
+A `Form` stands for one command, with a `Field` for each option or argument. `app/forms.py` builds forms from the
+commands and runs them, which gives a `FormAnswer`. The screens adjust and draw them. What the operator has entered is
+kept apart from the form, as `FieldValues`.
+"""
 
 from __future__ import annotations
 
@@ -59,19 +64,20 @@ class Field:
     default: str = ""
     """What the command takes if it gets no value; the command line leaves it out."""
     suggested: str = ""
-    """A first value that the command gets. It follows the other fields until it is edited."""
+    """An initial value that, unlike `default`, is passed to the command. It is recomputed from the other fields until
+    the operator edits it."""
     picks: tuple[Pick, ...] = ()
-    """What a text can be picked from; for a choice, the names and meanings of its choices."""
+    """The values that a text field proposes; for a choice field, the names and meanings of its choices."""
     takes: str = ""
-    """What the value is, as the command declares it: the kind that the shell completes, or its metavar."""
+    """The kind of value, as the command declares it: the kind that the shell completes, or else the metavar."""
     takes_new: bool = False
-    """Whether the value may be a new name, which no similar pick must replace."""
+    """Whether the value may be a new name, which must not be replaced by a similar one from `picks`."""
     written: bool = False
     """Whether it names a file that the command writes."""
     hidden: bool = False
-    """Whether it does not fit the other fields now; then it has no value."""
+    """Whether the field does not apply, given the other fields' values. A hidden field has no value."""
     remark: tuple[Mark, str] | None = None
-    """What is said below it. With `Mark.BAD` the form cannot be submitted."""
+    """A mark and a text to show below the field. With `Mark.BAD` the form cannot be submitted."""
     several: bool = False
     """Whether several values may be given."""
     secret: bool = False
@@ -79,15 +85,15 @@ class Field:
     rare: bool = False
     """Whether it is folded under Advanced."""
     usual: str = ""
-    """What applies if it is left empty, in words."""
+    """A description of what applies if the field is left empty."""
     setting: str = ""
-    """A pattern for the setting that the value makes, or makes needless."""
+    """A pattern for the key of the configuration setting that the value sets or makes unnecessary."""
     check: Callable[[str], str] = attribute(default=lambda _: "", compare=False)
     """Returns what is wrong with a value; empty if nothing is."""
 
     @property
     def preset(self) -> str:
-        """Return the value that it shows at first."""
+        """Return the value that the field shows when the form opens."""
         return self.suggested or self.default
 
     @property
@@ -96,11 +102,11 @@ class Field:
         return self.picks or tuple(map(Pick, self.choices))
 
     def choosing(self, picks: Sequence[Pick], suggested: str = "") -> Field:
-        """Return it as a choice of one of these; by default the first is chosen."""
+        """Return a copy of the field as a single choice among `picks`, with `suggested` or the first selected."""
         choices = tuple(pick.value for pick in picks)
-        chosen = suggested or next(iter(choices), "")
+        selected = suggested or next(iter(choices), "")
         return replace(
-            self, kind=FieldKind.CHOICE, choices=choices, picks=tuple(picks), suggested=chosen, several=False
+            self, kind=FieldKind.CHOICE, choices=choices, picks=tuple(picks), suggested=selected, several=False
         )
 
 
@@ -117,9 +123,9 @@ class Form:
     plans: bool
     """Whether the command makes a plan that must be confirmed."""
     title: str = ""
-    """What it does, such as "Generate key"."""
+    """The heading of the form, such as "Generate key"."""
     note: str = ""
-    """What the values lead to, such as a cost; always in sight."""
+    """A consequence of the values, such as a cost, which is always visible."""
     fixed: FieldValues = attribute(default_factory=dict)
     """Values for the command that follow from the fields and are not asked for."""
     shown_as: FieldValues = attribute(default_factory=dict)
@@ -139,18 +145,20 @@ class Form:
         return tuple(field for field in self.fields if not field.hidden)
 
     def arguments(self, values: FieldValues) -> FieldValues:
-        """Return what the command gets: the fixed values, and none of a hidden field or of an option at its default."""
-        given = {name: tuple(filter(None, texts)) for name, texts in values.items()}
+        """Return the values to pass to the command.
+
+        The fixed values are added. Hidden fields, and options that are at their default, get no value.
+        """
+        filled = {name: tuple(filter(None, texts)) for name, texts in values.items()}
         for field in self.fields:
-            if field.hidden or (field.option and given.get(field.name) == (field.default,)):
-                given[field.name] = ()
-        return {**given, **self.fixed}
+            if field.hidden or (field.option and filled.get(field.name) == (field.default,)):
+                filled[field.name] = ()
+        return {**filled, **self.fixed}
 
     def check(self, values: FieldValues) -> None:
         """Refuse values that are missing, or that the form already shows to be wrong.
 
-        Raises:
-            UsageError: it names the first such field.
+        Raises UsageError for the first such field.
         """
         for field in self.shown:
             if field.required and not (field.default or any(values.get(field.name, ()))):
@@ -168,13 +176,13 @@ def first(values: FieldValues, name: str) -> str:
     return next(iter(values.get(name, ())), "")
 
 
-def settled(layout: Layout, given: FieldValues) -> Form:
-    """Return the form as it opens: with these values, and the other fields at what they suggest."""
-    form = layout(given)
+def settled(layout: Layout, initial_values: FieldValues) -> Form:
+    """Return the form as it opens: with these values, and with the presets of all other fields."""
+    form = layout(initial_values)
     for _ in form.fields:  # a suggestion may depend on those before it
         presets = {field.name: (field.preset,) for field in form.shown if field.preset}
         previous = form
-        form = layout({**presets, **{name: values for name, values in given.items() if values}})
+        form = layout({**presets, **{name: values for name, values in initial_values.items() if values}})
         if form == previous:
             break
     return form
@@ -182,7 +190,7 @@ def settled(layout: Layout, given: FieldValues) -> Form:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResultSummary:
-    """A command's result in parts that a window lays out."""
+    """A command's result as a headline, facts and notes, for a window of the UI to lay out."""
 
     mark: Mark = Mark.REPORTED
     headline: str
@@ -195,7 +203,7 @@ class ResultSummary:
     document: str = ""
     """A text that is shown, copied and saved as it is, such as a PEM."""
     notes: Sequence[str] = ()
-    """Lines that may begin with a sign."""
+    """Further lines, each of which may begin with a mark such as ✓."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -206,7 +214,7 @@ class FormAnswer:
     lines: tuple[str, ...] = ()
     code: int = 0
     summary: ResultSummary | None = None
-    """What a window shows in the place of `lines`."""
+    """The result to show instead of `lines`; None if the command has no summary."""
 
 
 def words(form: Form, filled: FieldValues) -> tuple[str, ...]:
@@ -226,22 +234,27 @@ def words(form: Form, filled: FieldValues) -> tuple[str, ...]:
 
 
 def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = ()) -> str:
-    """Return the same command for a shell, with placeholders for missing values."""
-    blank = {field.name: (_placeholder(field),) for field in form.fields if field.required}
-    given = {name: values for name, values in filled.items() if any(values)}
-    return shlex.join(("hsmctl", *begin, *form.path, *words(form, {**blank, **given})))
+    """Return the form's command as a line for a shell, with placeholders for missing required values.
+
+    Args:
+        begin: The words between `hsmctl` and the noun, such as `--context prod`.
+    """
+    placeholders = {field.name: (_placeholder(field),) for field in form.fields if field.required}
+    entered = {name: values for name, values in filled.items() if any(values)}
+    return shlex.join(("hsmctl", *begin, *form.path, *words(form, {**placeholders, **entered})))
 
 
 def _placeholder(field: Field) -> str:
-    """Return the word for a missing value; an option has the one of its help."""
+    """Return the placeholder for a missing value: an option's metavar, or else the name in upper case."""
     if field.option and field.takes.isalpha() and field.takes.isupper():
         return field.takes
     return (field.option.removeprefix("--") or field.name).upper()
 
 
 def _option(field: Field, values: Sequence[str]) -> Iterator[str]:
+    """Yield the words that pass these values to an option. Empty values and the default are left out."""
     if field.kind is FieldKind.FLAG:
         yield from (field.option for _ in values[:1])
     else:
-        for value in (each for each in values if each and each != field.default):
+        for value in (text for text in values if text and text != field.default):
             yield from (f"{field.option}={value}",) if value.startswith("-") else (field.option, value)

@@ -1,4 +1,9 @@
-"""The results of key operations for the terminal UI: what happened, then the facts."""
+"""Summarizes the results of `key` commands for the terminal UI.
+
+After a form has run a command, `app/forms.py` passes the command's result document to `key_result`. The returned
+`ResultSummary` has a headline that says what happened, and facts as pairs of name and value. The UI shows it instead of
+the command's text output.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,11 @@ from hsmctl.token.rules.key_purpose import USES
 
 
 def key_result(verb: str, document: object) -> ResultSummary | None:
-    """Return the summary of a key command's answer; None if it has none, such as a list."""
+    """Return the summary of a key command's result; None for a list, or for a text to copy such as a PEM.
+
+    Args:
+        verb: The last word of the command, such as `unwrap`.
+    """
     if isinstance(document, KeyLint):
         return lint_summary(document)
     if isinstance(document, KeyInventory):
@@ -35,26 +44,28 @@ def key_result(verb: str, document: object) -> ResultSummary | None:
     if isinstance(document, DataKeyFiles):
         return _data_key(document, is_new=verb == "generate")
     if isinstance(document, KeyMade):
-        return _new_key("Created", document.keys, document)
+        return _summarize_new_key("Created", document.keys, document)
     if isinstance(document, ImportedKey):
-        return _imported(document, is_unwrapped=verb == "unwrap")
+        return _summarize_import(document, is_unwrapped=verb == "unwrap")
     if isinstance(document, KeyDerived) and document.made:
-        summary = _new_key("Derived", [document.made], document)
+        summary = _summarize_new_key("Derived", [document.made], document)
         return replace(summary, facts=(*summary.facts, ("Derived with", f"{document.algorithm} from {document.key}")))
     if isinstance(document, SignatureChecked):
-        return _checked(document)
-    return _written(document)
+        return _summarize_verification(document)
+    return _summarize_written_file(document)
 
 
-def _new_key(action: str, keys: Sequence[KeyRow], document: KeyMade | ImportedKey | KeyDerived) -> ResultSummary:
+def _summarize_new_key(
+    action: str, keys: Sequence[KeyRow], document: KeyMade | ImportedKey | KeyDerived
+) -> ResultSummary:
     key = keys[0]
-    evidence = "Check value" if key.fingerprint_kind == MaterialKind.CHECK_VALUE else "Fingerprint"
+    fingerprint_label = "Check value" if key.fingerprint_kind == MaterialKind.CHECK_VALUE else "Fingerprint"
     facts = (
         ("Type", key.algorithm),
         ("Objects", ", ".join(row.object_class.replace("-", " ") for row in keys)),
         ("Usage", ", ".join(use for use in USES if any(use in row.attributes for row in keys))),
         ("ID", key.key_id.hex()),
-        (evidence, (key.fingerprint or b"").hex()),
+        (fingerprint_label, (key.fingerprint or b"").hex()),
         ("Present on", ", ".join(document.seen_on)),
     )
     notes = coverage_lines(document.missing_on, document.coverage)
@@ -63,8 +74,8 @@ def _new_key(action: str, keys: Sequence[KeyRow], document: KeyMade | ImportedKe
     return ResultSummary(headline=f"{action} {key.label}", facts=facts, notes=notes)
 
 
-def _imported(imported: ImportedKey, *, is_unwrapped: bool) -> ResultSummary:
-    summary = _new_key("Imported", [imported.key, *imported.certificates], imported)
+def _summarize_import(imported: ImportedKey, *, is_unwrapped: bool) -> ResultSummary:
+    summary = _summarize_new_key("Imported", [imported.key, *imported.certificates], imported)
     notes = list(summary.notes)
     if is_unwrapped and imported.key.fingerprint:
         notes.append("Compare these facts with those of the original key.")
@@ -73,9 +84,9 @@ def _imported(imported: ImportedKey, *, is_unwrapped: bool) -> ResultSummary:
     return replace(summary, facts=(*summary.facts, ("Source", imported.source)), notes=notes)
 
 
-def _checked(checked: SignatureChecked) -> ResultSummary:
-    facts = (("Key", name_in_result(checked.key)), ("Reason", checked.why or ""))
-    if checked.fits:
+def _summarize_verification(verification: SignatureChecked) -> ResultSummary:
+    facts = (("Key", name_in_result(verification.key)), ("Reason", verification.why or ""))
+    if verification.fits:
         return ResultSummary(mark=Mark.PROVED, headline="The signature is valid", facts=facts)
     return ResultSummary(mark=Mark.BAD, headline="The signature is not valid", facts=facts)
 
@@ -90,7 +101,8 @@ def _data_key(files: DataKeyFiles, *, is_new: bool) -> ResultSummary:
     return ResultSummary(headline=f"{action} a {files.bits}-bit data key", facts=facts, notes=notes)
 
 
-def _written(document: object) -> ResultSummary | None:
+def _summarize_written_file(document: object) -> ResultSummary | None:
+    """Return the summary of a result that was saved to a file; None for any other result."""
     if not isinstance(document, SignatureMade | KeyWritten | DataMade | KeyDerived | CertificateWritten):
         return None
     public_text = document.text if isinstance(document, KeyWritten | CertificateWritten) else None
