@@ -1,4 +1,9 @@
-"""The AWS account and region of one context: who calls, and which clusters there are."""
+"""Looks up the caller, the clusters and the backups in the AWS account and region of one context.
+
+Commands reach it as `connection.account`, to turn what the operator typed into a `Cluster`. It can cache AWS's answers,
+so that a read-only command sends each request once. A *question* is the cache key of a request, such as `"caller"` or
+`("clusters", *ids)`.
+"""
 
 from __future__ import annotations
 
@@ -25,19 +30,19 @@ T = TypeVar("T")
 
 
 class Account:
-    """Asks AWS for the caller and the clusters.
+    """Reads the caller and the clusters from AWS, with an optional cache.
 
-    Every question goes to AWS, except between `keep_answers` and `forget_answers`: a command that reads once and ends
-    then asks each question once. Whatever waits for a change, or checks before one, must not keep answers.
+    Answers are cached only between `keep_answers` and `forget_answers`. Code that waits for a change, or checks a
+    precondition of one, must not run with the cache on.
     """
 
     def __init__(self, open_aws: Callable[[], Aws], context: Context) -> None:
-        """Prepare the account; `open_aws` is called at the first question."""
+        """Prepare the account. `open_aws` is called when the first request is needed."""
         self._open_aws = open_aws
         self._account_id = context.account_id
-        self._wanted = tuple(context.clusters)
+        self._context_cluster_ids = tuple(context.clusters)
         self._lock = Lock()
-        self._kept: dict[Hashable, Future[Any]] | None = None
+        self._cache: dict[Hashable, Future[Any]] | None = None
         self.names = ClusterNames()
         """The names of the clusters that were read so far."""
 
@@ -51,7 +56,7 @@ class Account:
 
     @property
     def region(self) -> str:
-        """Return the region's name; empty if settings, environment and profile have none."""
+        """The region's name; empty if settings, environment and profile have none."""
         return self._aws.plane.region
 
     def caller(self) -> Caller:
@@ -63,56 +68,69 @@ class Account:
         return self.once("caller", self._identity.caller)
 
     def location(self, regions: str = "") -> str:
-        """Return the region, or these, and the account, for a message that no cluster was found there."""
+        """Describe where clusters were searched for: the region (or `regions`) and the account."""
         account = "unknown"
         with suppress(HsmctlError):
             account = self.caller().account
         location = f"{regions or self.region}, account {account}"
-        if self._wanted:
-            location += f", among the context's clusters ({some(self._wanted)})"
+        if self._context_cluster_ids:
+            location += f", among the context's clusters ({some(self._context_cluster_ids)})"
         return location
 
     def listed_so_far(self) -> tuple[Cluster, ...] | None:
-        """Return the clusters of the region or the context if this command has read them; send nothing."""
-        for question in (("clusters",), ("clusters", *self._wanted)):
-            answer = (self._kept or {}).get(question)
+        """Return the cached listing of the region's or the context's clusters, or None; send no request."""
+        for question in (("clusters",), ("clusters", *self._context_cluster_ids)):
+            answer = (self._cache or {}).get(question)
             if answer is not None and answer.done() and answer.exception() is None:
                 return tuple(answer.result())
         return None
 
     def described(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
-        """Return the clusters with these ids, or all of the region; deleted ones too, unknown ids are left out."""
+        """Return the clusters with these ids, or all of the region, including deleted ones.
+
+        Unknown ids are left out. A cached listing that includes the ids is reused.
+        """
         with self._lock:
-            listings = [key[1:] for key in self._kept or () if isinstance(key, tuple) and key[0] == "clusters"]
-        asked = next((each for each in listings if not each or (ids and set(ids) <= set(each))), tuple(ids))
-        found = self.once(("clusters", *asked), lambda: self._aws.plane.clusters(asked))
-        names = {cluster.cluster_id: cluster.name for cluster in found if cluster.state is not ClusterState.DELETED}
+            listings = [key[1:] for key in self._cache or () if isinstance(key, tuple) and key[0] == "clusters"]
+        requested_ids = next(
+            (listed_ids for listed_ids in listings if not listed_ids or (ids and set(ids) <= set(listed_ids))),
+            tuple(ids),
+        )
+        clusters = self.once(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
+        names = {cluster.cluster_id: cluster.name for cluster in clusters if cluster.state is not ClusterState.DELETED}
         with self._lock:
-            is_complete = self.names.is_complete or asked in ((), self._wanted)
+            is_complete = self.names.is_complete or requested_ids in ((), self._context_cluster_ids)
             self.names = ClusterNames({**self.names.by_id, **names}, is_complete)
-        return tuple(cluster for cluster in found if not ids or cluster.cluster_id in ids)
+        return tuple(cluster for cluster in clusters if not ids or cluster.cluster_id in ids)
 
     def clusters(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
-        """Return these clusters, or the context's; deleted ones are left out."""
-        return tuple(each for each in self.described(ids or self._wanted) if each.state is not ClusterState.DELETED)
+        """Return the clusters with these ids, by default those of the context, without deleted ones."""
+        return tuple(
+            cluster
+            for cluster in self.described(ids or self._context_cluster_ids)
+            if cluster.state is not ClusterState.DELETED
+        )
 
     def cluster(self, cluster_id: str) -> Cluster:
-        """Return the cluster with this id."""
-        found = self.described([cluster_id])
-        if not found:
+        """Return the cluster with this id, or raise Conflict if the region has none."""
+        clusters = self.described([cluster_id])
+        if not clusters:
             raise Conflict(
                 f"{cluster_id} not found", f"no such cluster in {self.region}", Command("cluster list", cluster=None)
             )
-        return found[0]
+        return clusters[0]
 
     def anywhere(self, cluster_id: str) -> Cluster:
         """Return the cluster with this id, in this region or in another one, where clones often are."""
-        if found := self.described([cluster_id]):
-            return found[0]
-        return self.once(("elsewhere", cluster_id), lambda: self._elsewhere(cluster_id))
+        if clusters := self.described([cluster_id]):
+            return clusters[0]
+        return self.once(("elsewhere", cluster_id), lambda: self._search_other_regions(cluster_id))
 
     def with_neighbors(self, cluster_id: str) -> tuple[Cluster, tuple[Cluster, ...]]:
-        """Return this cluster, and all clusters of this region and of its own, whichever the context lists."""
+        """Return a cluster, and all clusters of the current region and of that cluster's region.
+
+        The context's list of clusters does not limit the result.
+        """
         clusters = self.described()
         for cluster in clusters:
             if cluster.cluster_id == cluster_id:
@@ -122,24 +140,29 @@ class Account:
         clusters_there = self.once(("clusters in", region), lambda: self._aws.plane_in(region, 2).clusters())
         return cluster, (*clusters, *clusters_there)
 
-    def _elsewhere(self, cluster_id: str) -> Cluster:
-        unread = []
+    def _search_other_regions(self, cluster_id: str) -> Cluster:
+        unread_regions = []
         for region, outcome in in_parallel(
             [name for name in self._aws.regions() if name != self.region],
             lambda name: self._aws.plane_in(name, 2).clusters([cluster_id]),
             clock=SystemClock(),
         ):
             if isinstance(outcome, Failed):
-                unread.append(region)
+                unread_regions.append(region)
             elif outcome.value:
                 return outcome.value[0]
-        why = "it is in none of the regions" + (f"; could not read {some(sorted(unread))}" if unread else "")
+        why = "it is in none of the regions" + (
+            f"; could not read {some(sorted(unread_regions))}" if unread_regions else ""
+        )
         raise Conflict(
             f"{cluster_id} not found", why, Command("cluster list", cluster=None, options={"--regions": "all"})
         )
 
     def only(self, cluster_id: str | None) -> Cluster:
-        """Return the cluster with this id, or without one the only cluster; that of a restore test does not count."""
+        """Return the cluster with this id or, for None, the context's only cluster.
+
+        A restore test's temporary cluster counts only if there is no other. Raises Conflict unless exactly one fits.
+        """
         if cluster_id is not None:
             return self.cluster(cluster_id)
         all_clusters = self.clusters()
@@ -156,7 +179,11 @@ class Account:
         return clusters[0]
 
     def with_hsm(self, hsm_name: str | None, cluster_id: str | None) -> Cluster:
-        """Return this cluster, else the context's one that has an HSM with this id, address or interface."""
+        """Return the cluster `cluster_id`, or else the context's cluster that has this HSM.
+
+        Args:
+            hsm_name: The HSM's id, address or network interface. Without it, the context must have only one cluster.
+        """
         if cluster_id is not None or hsm_name is None:
             return self.only(cluster_id)
         clusters = self.clusters()
@@ -178,43 +205,44 @@ class Account:
         return tuple(sorted(backups, key=lambda backup: str(backup.created), reverse=True))
 
     def keep_answers(self) -> None:
-        """From now on, ask each question once."""
+        """Turn the cache on, so that each request is sent once."""
         with self._lock:
-            self._kept = self._kept or {}
+            self._cache = self._cache or {}
 
     def forget_answers(self) -> None:
-        """From now on, ask AWS every time."""
+        """Turn the cache off and drop its content."""
         with self._lock:
-            self._kept = None
+            self._cache = None
 
     def once(self, question: Hashable, read: Callable[[], T]) -> T:
-        """Return what `read` returns or raises; while answers are kept, that of the first read of this question."""
-        return self._answer(question, read, background=False).result()
+        """Call `read` and return its result. With the cache on, reuse the result or error for `question`."""
+        return self._get_or_start(question, read, background=False).result()
 
     def ahead(self, question: Hashable, read: Callable[[], object]) -> None:
-        """Start a read whose answer `once` will need; does nothing unless answers are kept."""
-        if self._kept is not None:
+        """Start `read` in the background for a later `read_once`. Does nothing if the cache is off."""
+        if self._cache is not None:
             self._aws.ask_now()
-            self._answer(question, read, background=True)
+            self._get_or_start(question, read, background=True)
 
     def has_asked(self, question: Hashable) -> bool:
-        """Return whether `once` would give a kept answer, or wait for one that is on its way."""
-        return question in (self._kept or ())
+        """Return whether the answer to `question` is cached or on its way."""
+        return question in (self._cache or ())
 
     def clusters_ahead(self, ids: Sequence[str] = ()) -> None:
         """Start to read these clusters, or the context's, so that they arrive while the caller is checked."""
-        asked = tuple(ids or self._wanted)
+        requested_ids = tuple(ids or self._context_cluster_ids)
         if not self.has_asked(("clusters",)):
-            self.ahead(("clusters", *asked), lambda: self._aws.plane.clusters(asked))
+            self.ahead(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
 
-    def _answer(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
-        mine = Future[T]()
+    def _get_or_start(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
+        """Return the cached future for `question`, or start `read` and return its future."""
+        new_answer = Future[T]()
         with self._lock:
-            answer = mine if self._kept is None else self._kept.setdefault(question, mine)
-        if answer is mine and background:
-            Thread(target=copy_context().run, args=(_fulfil, mine, read), daemon=True).start()
-        elif answer is mine:
-            _fulfil(mine, read)
+            answer = new_answer if self._cache is None else self._cache.setdefault(question, new_answer)
+        if answer is new_answer and background:
+            Thread(target=copy_context().run, args=(_fulfil, new_answer, read), daemon=True).start()
+        elif answer is new_answer:
+            _fulfil(new_answer, read)
         return answer
 
 

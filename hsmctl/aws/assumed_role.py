@@ -1,4 +1,8 @@
-"""The credentials of a role in another account, assumed with those of the context."""
+"""Provides botocore with the credentials of an IAM role in another account.
+
+The network checks need them when the path from a client to the HSMs crosses accounts. `Aws.with_role` assumes the role
+with the context's own credentials.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,10 @@
-"""Clusters, HSMs and backups as AWS describes them, and what each cluster state allows.
+"""The dataclasses for clusters, HSMs and backups as AWS describes them, and what each cluster state allows.
 
-The fields follow the cloudhsmv2 service model (API 2017-04-28), the allowed states the user guide's life cycle. Unknown
-states are kept as text, so that a newer version of the service never breaks a listing.
+`control_plane.py` builds them from AWS's responses. The fields follow the cloudhsmv2 service model (API 2017-04-28),
+and the allowed states follow the life cycle in the user guide.
+
+Each state is declared as its word, its symbol in tables, and optionally its Nagios state and exit code. Unknown states
+are kept as text, so that a newer version of the service never breaks a listing.
 """
 
 from __future__ import annotations
@@ -37,19 +40,19 @@ class ClusterState(OpenScale):
 
     @property
     def awaits_activation(self) -> bool:
-        """Return whether the cluster exists, and its first admin has no password yet."""
+        """Whether the cluster exists, but its first admin has no password yet."""
         return self in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
 
     @property
     def in_service(self) -> bool:
-        """Return whether the cluster has users and keys. An unknown state counts, so that no check is skipped."""
+        """Whether the cluster has users and keys. An unknown state counts, so that no check is skipped."""
         if self.awaits_activation:
             return False
         return self not in (ClusterState.CREATE_IN_PROGRESS, ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
     @property
     def migrating(self) -> bool:
-        """Return whether the cluster is changing to another HSM type, or back."""
+        """Whether the cluster is changing to another HSM type, or rolling that back."""
         rollback = (ClusterState.PENDING_ROLLBACK, ClusterState.ROLLBACK_IN_PROGRESS)
         return self is ClusterState.MODIFY_IN_PROGRESS or self in rollback
 
@@ -66,7 +69,7 @@ class HsmState(OpenScale):
 
     @property
     def settled(self) -> bool:
-        """Return whether the HSM is known to be neither joining nor leaving its cluster; not so in an unknown state."""
+        """Whether the HSM is known to be neither joining nor leaving its cluster. False in an unknown state."""
         return self in (HsmState.ACTIVE, HsmState.DEGRADED, HsmState.DELETED)
 
 
@@ -95,23 +98,29 @@ class Hsm:
 
     @property
     def is_degraded_member(self) -> bool:
-        """Return whether it is DEGRADED but has keys and users, so that clients may or may not be connected to it."""
+        """Whether the HSM is DEGRADED but has keys and users. Clients may or may not be connected to it."""
         return self.state is HsmState.DEGRADED and not self.creation_failed
 
     @property
     def creation_failed(self) -> bool:
-        """Return whether AWS could not create it: it stays DEGRADED, never holds keys, and must be deleted."""
+        """Whether AWS could not create the HSM. It then stays DEGRADED, never holds keys, and must be deleted."""
         return self.state is HsmState.DEGRADED and "creation failed" in self.message.lower()
 
     def addresses_for(self, configured: Collection[str]) -> tuple[str, ...]:
-        """Return its addresses for a client: the configured ones, else the one of the client's IP version."""
-        own = [usual_address(address) for address in (self.address, self.address6) if address]
-        ipv6 = bool(configured) and all(":" in address for address in configured)
-        return tuple([address for address in own if address in configured] or (own[-1:] if ipv6 else own[:1]))
+        """Return the addresses of this HSM that a client uses, given the addresses configured on it.
+
+        If none of the HSM's addresses is configured, the result is the one of the client's IP version.
+        """
+        hsm_addresses = [usual_address(address) for address in (self.address, self.address6) if address]
+        uses_ipv6 = bool(configured) and all(":" in address for address in configured)
+        return tuple(
+            [address for address in hsm_addresses if address in configured]
+            or (hsm_addresses[-1:] if uses_ipv6 else hsm_addresses[:1])
+        )
 
 
 def usual_address(text: str) -> str:
-    """Return an IP address in its usual spelling, because IPv6 has several; other text as it is."""
+    """Return an IP address in canonical form, because IPv6 has several spellings. Other text is unchanged."""
     try:
         return str(ip_address(text.strip("[]")))
     except ValueError:
@@ -155,27 +164,30 @@ class Cluster:
 
     @property
     def name(self) -> str:
-        """Return its tag `Name`, or empty. Several clusters can have the same name."""
+        """The cluster's `Name` tag, or empty. Several clusters can have the same name."""
         return self.tags.get("Name", "")
 
     @property
     def is_temporary(self) -> bool:
-        """Return whether a restore test has created it."""
+        """Whether a restore test (`backup drill`) has created the cluster."""
         return DRILL_TAG in self.tags and bool(self.source_backup_id)
 
     @property
     def active_hsms(self) -> tuple[Hsm, ...]:
-        """Return the HSMs in state ACTIVE."""
+        """The HSMs in state ACTIVE."""
         return tuple(hsm for hsm in self.hsms if hsm.state is HsmState.ACTIVE)
 
     @property
     def active_zones(self) -> list[str]:
-        """Return the AZs that have an ACTIVE HSM, sorted."""
+        """The sorted AZs that have an ACTIVE HSM."""
         return sorted({hsm.zone for hsm in self.active_hsms})
 
     @property
     def member_count(self) -> int:
-        """Count the ACTIVE and DEGRADED HSMs. A client that counts fewer does not tell which it is missing."""
+        """The number of HSMs that hold keys: the ACTIVE ones and the DEGRADED members.
+
+        A client that reports a lower count does not say which HSM it is missing.
+        """
         return len(self.active_hsms) + sum(hsm.is_degraded_member for hsm in self.hsms)
 
     def hsms_by_zone(self) -> dict[str, tuple[Hsm, ...]]:
@@ -212,8 +224,8 @@ def check_may_create_hsm(cluster: Cluster, zone: str) -> None:
         Conflict: the cluster's state does not allow it, or the cluster has no subnet in the zone (user guide,
             create-hsm; a second HSM is refused before activation).
     """
-    first = not cluster.hsms and cluster.state is ClusterState.UNINITIALIZED
-    if not first and cluster.state is not ClusterState.ACTIVE:
+    is_first_hsm = not cluster.hsms and cluster.state is ClusterState.UNINITIALIZED
+    if not is_first_hsm and cluster.state is not ClusterState.ACTIVE:
         raise Conflict(
             f"{cluster.cluster_id} is {cluster.state}",
             "HSMs can only be added to an ACTIVE cluster, or to an UNINITIALIZED one without HSMs",
@@ -259,17 +271,13 @@ def is_id(text: str) -> bool:
 
 
 def called(text: str, clusters: Sequence[Cluster]) -> Cluster:
-    """Return the cluster with this id or name.
-
-    Raises:
-        Conflict: no cluster has it, or several have this name.
-    """
-    found = [cluster for cluster in clusters if text in (cluster.cluster_id, cluster.name)]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        ids = ", ".join(cluster.cluster_id for cluster in found)
-        raise Conflict(f"{len(found)} clusters are named {text}", ids, "use the cluster ID")
+    """Return the cluster with this id or name. Raises Conflict if none has it, or several have this name."""
+    matches = [cluster for cluster in clusters if text in (cluster.cluster_id, cluster.name)]
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        ids = ", ".join(cluster.cluster_id for cluster in matches)
+        raise Conflict(f"{len(matches)} clusters are named {text}", ids, "use the cluster ID")
     available = ids_and_names(clusters) or "none"
     raise Conflict(f"no cluster {text}", f"available clusters: {available}", Command("cluster list", cluster=None))
 
@@ -282,20 +290,20 @@ def ids_and_names(clusters: Sequence[Cluster]) -> str:
 
 
 def next_command(cluster: Cluster) -> str:
-    """Return the next command for a cluster in this state (user guide, life cycle)."""
-    name = cluster.cluster_id
+    """Return the command that the operator should run next for a cluster in its current state."""
+    cluster_id = cluster.cluster_id
     match cluster.state:
         case ClusterState.UNINITIALIZED if not cluster.hsms:
-            return Command("hsm add", cluster=name)
+            return Command("hsm add", cluster=cluster_id)
         case ClusterState.UNINITIALIZED:
-            return Command("cluster init run", cluster=name)
+            return Command("cluster init run", cluster=cluster_id)
         case ClusterState.INITIALIZED:
-            return Command("cluster activate", cluster=name)
+            return Command("cluster activate", cluster=cluster_id)
         case ClusterState.ACTIVE:
-            return Command("cluster show", cluster=name)
+            return Command("cluster show", cluster=cluster_id)
         case ClusterState.DELETED | ClusterState.DELETE_IN_PROGRESS:
             return Command("cluster list", cluster=None)
         case ClusterState.DEGRADED:
-            return Command("cluster show", cluster=name) + ", then contact AWS Support"
+            return Command("cluster show", cluster=cluster_id) + ", then contact AWS Support"
         case _:
-            return Command("cluster wait", cluster=name) + ", then try again"
+            return Command("cluster wait", cluster=cluster_id) + ", then try again"

@@ -1,4 +1,9 @@
-"""Which section of the configuration a hint names for a setting of one cluster, and which apply to none."""
+"""Chooses the section of the configuration in which a setting for one cluster belongs.
+
+A context can override settings in `cluster.ID` or in `cluster.NAME`, where NAME is the Name tag. A section by id hides
+the section by name, and a section by name applies to every cluster with that name. Hints and plans that save a setting
+ask here, and commands warn of sections that apply to no cluster.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +18,16 @@ from hsmctl.base.text_format import some
 
 
 def new_section(context: Context, cluster: Cluster) -> ClusterSection:
-    """The section of a cluster that is being created: by name, unless only a section by id would apply."""
+    """Return the section for a new cluster: by name, unless it has no name or has a section by id."""
     if not cluster.name or cluster.cluster_id in context.cluster:
         return ClusterSection(cluster.cluster_id)
     return ClusterSection(cluster.name)
 
 
 def own_section(context: Context, cluster: Cluster, list_clusters: Callable[[], Iterable[Cluster]]) -> ClusterSection:
-    """Where to write a setting so that it applies to this cluster alone, and the cluster keeps its other settings.
+    """Return the section in which a setting applies to this cluster alone, and its other settings stay.
 
-    A section by id hides the section by name, and a section by name applies to every cluster with that name.
+    If the cluster shares a section by name with another, the result is a new section by id that starts as a copy.
     """
     if not _uses_section_by_name(context, cluster):
         return ClusterSection(cluster.cluster_id)
@@ -34,7 +39,10 @@ def own_section(context: Context, cluster: Cluster, list_clusters: Callable[[], 
 
 
 def section_if_needed(context: Context, cluster: Cluster, account: Account) -> ClusterSection | None:
-    """Where a cluster's own settings go; None if the context has just this cluster, and no section for it."""
+    """Return the section for a cluster's own settings, or None if they can go into the context.
+
+    That is so if the context has only this cluster, and no section for it.
+    """
     has_section = cluster.cluster_id in context.cluster or cluster.name in context.cluster
     if not has_section and len(account.clusters()) == 1:
         return None
@@ -42,7 +50,11 @@ def section_if_needed(context: Context, cluster: Cluster, account: Account) -> C
 
 
 def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:
-    """A warning for each section that applies to none of these clusters; None if they were not listed."""
+    """Return a warning for each section that applies to none of these clusters.
+
+    Args:
+        clusters: None if the clusters were not listed. There are no warnings then.
+    """
     if clusters is None:
         return ()
     existing = existing_clusters(clusters)
@@ -51,18 +63,18 @@ def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> 
     for key in context.cluster:
         if any(cluster.cluster_id == key for cluster in existing):
             continue
-        named = [cluster for cluster in existing if cluster.name == key]
-        if not named:
-            says = f"the section cluster.{key} matches no cluster here, so its settings were not used"
-            warnings.append(f"{says} (clusters: {names}); " + _fix_of_unmatched(context, key, existing))
-        elif all(cluster.cluster_id in context.cluster for cluster in named):
-            by_id = some([f"cluster.{cluster.cluster_id}" for cluster in named])
+        named_clusters = [cluster for cluster in existing if cluster.name == key]
+        if not named_clusters:
+            warning = f"the section cluster.{key} matches no cluster here, so its settings were not used"
+            warnings.append(f"{warning} (clusters: {names}); " + _unmatched_hint(context, key, existing))
+        elif all(cluster.cluster_id in context.cluster for cluster in named_clusters):
+            by_id = some([f"cluster.{cluster.cluster_id}" for cluster in named_clusters])
             warnings.append(f"the section cluster.{key} was not used, because {by_id} applies; move its settings there")
     return tuple(warnings)
 
 
-def _fix_of_unmatched(context: Context, key: str, clusters: Sequence[Cluster]) -> str:
-    """The command that gives a section to the cluster that has none, or else removes it."""
+def _unmatched_hint(context: Context, key: str, clusters: Sequence[Cluster]) -> str:
+    """Return the hint for an unused section: rename it for a cluster that has none, or remove it."""
     removal = "if its cluster is gone: " + config_unset(f"cluster.{key}")
     candidates = [
         new_section(context, cluster).name

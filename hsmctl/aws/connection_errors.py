@@ -1,4 +1,8 @@
-"""Explains failures of TLS and of a proxy, for which trying again does not help."""
+"""Explains why botocore could not connect to AWS because of TLS or a proxy.
+
+Retrying does not help with these failures, so each becomes an error whose hint names the setting to correct, such as
+the CA bundle or HTTPS_PROXY. `session.py` and `errors.py` pass botocore's exceptions here.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +13,12 @@ from typing import NamedTuple
 from hsmctl.base.errors import Unreachable
 
 _CHECK_ADDRESSES = "check the endpoint URL and the proxy (HTTPS_PROXY, NO_PROXY)"
-_FALLBACK = "REQUESTS_CA_BUNDLE"
-"""A variable of other programs; botocore reads it only if AWS's own settings name no bundle."""
+_FALLBACK_VARIABLE = "REQUESTS_CA_BUNDLE"
+"""The variable of the `requests` library. botocore reads it only if AWS's own settings name no bundle."""
 _UNKNOWN_CA = frozenset({2, 18, 19, 20, 21})
 """OpenSSL's X509_V_ERR codes for a chain that ends at no trusted certificate."""
 _OUT_OF_DATE = frozenset({9, 10})
-"""Its codes for a certificate that is not valid yet, or has expired."""
+"""OpenSSL's codes for a certificate that is not valid yet, or has expired."""
 
 
 class CaBundle(NamedTuple):
@@ -25,18 +29,26 @@ class CaBundle(NamedTuple):
 
 
 def ca_bundle_in_use(configured: str | None, environ: Mapping[str, str]) -> CaBundle | None:
-    """The bundle that botocore uses in the place of its own; `configured` is its variable `ca_bundle`."""
+    """Return the CA bundle that botocore uses instead of its built-in one, or None.
+
+    Args:
+        configured: The value of botocore's configuration variable `ca_bundle`.
+    """
     if configured and environ.get("AWS_CA_BUNDLE"):
         return CaBundle(configured, "AWS_CA_BUNDLE")
     if configured:
         return CaBundle(configured, "ca_bundle of the profile")
     if path := environ.get("REQUESTS_CA_BUNDLE"):
-        return CaBundle(path, _FALLBACK)
+        return CaBundle(path, _FALLBACK_VARIABLE)
     return None
 
 
 def tls_error(action: str, error: BaseException, ca_bundle: CaBundle | None) -> Unreachable | None:
-    """The lasting cause of botocore's SSLError; None if the connection only broke."""
+    """Return an error for the permanent cause of botocore's SSLError; None if the connection only broke.
+
+    Args:
+        action: The request as IAM names it, such as `cloudhsm:DescribeClusters`.
+    """
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLCertVerificationError):
             why = f"the server's certificate is not trusted: {cause.verify_message.rstrip('.')}"
@@ -54,7 +66,10 @@ def tls_error(action: str, error: BaseException, ca_bundle: CaBundle | None) -> 
 
 
 def proxy_error(action: str, error: BaseException) -> Unreachable:
-    """Botocore's ProxyConnectionError with what the proxy answered; botocore has masked the password in its URL."""
+    """Return an error for botocore's ProxyConnectionError that includes what the proxy answered.
+
+    botocore has already masked the password in the proxy's URL.
+    """
     why = str(error)
     *_, first_cause = _causes(error)
     if isinstance(first_cause, OSError):
@@ -67,7 +82,7 @@ def _certificate_hint(code: int, ca_bundle: CaBundle | None) -> str:
         return "check the clock of this machine, and the certificate of a proxy that inspects TLS"
     if code not in _UNKNOWN_CA:
         return _CHECK_ADDRESSES
-    if ca_bundle and ca_bundle.setting != _FALLBACK:
+    if ca_bundle and ca_bundle.setting != _FALLBACK_VARIABLE:
         return f"{ca_bundle.setting} names {ca_bundle.path}, which lacks the CA of this server or proxy: add it there"
     return "if a proxy inspects TLS, set AWS_CA_BUNDLE, or ca_bundle in the profile, to the file with its CA"
 
@@ -77,7 +92,7 @@ def _unusable_bundle(ca_bundle: CaBundle, why: str) -> Unreachable:
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
-    """An error and those that led to it."""
+    """Yield an error, then each error that led to it."""
     cause: BaseException | None = error
     while cause is not None:
         yield cause

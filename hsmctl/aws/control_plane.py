@@ -1,7 +1,7 @@
-"""The CloudHSM control plane (cloudhsmv2) of one region: clusters, HSMs and backups.
+"""Calls the CloudHSM API (cloudhsmv2) of one region, and converts its responses to the classes of `cluster.py`.
 
-The names are those of the service model (API 2017-04-28). Almost every member can be missing, and unknown states are
-kept as text.
+Services reach it as `connection.plane`, and nothing is cached here. Field names are those of the service model (API
+2017-04-28). Almost every field can be missing from a response, and unknown states are kept as text.
 """
 
 from __future__ import annotations
@@ -36,9 +36,12 @@ class ControlPlane:
         once: Callable[[], CloudHSMV2Client],
         in_time: Callable[[Callable[[], Any]], Any] = lambda read: read(),
     ) -> None:
-        """`retrying` makes the client for reading, which retries; `once` the client for changes, which does not.
+        """Prepare the service. The region and the clients are created when they are first needed.
 
-        `in_time` runs a read within the time limit of the command.
+        Args:
+            retrying: Creates the client for reading, which retries.
+            once: Creates the client for changes, which sends a request only once.
+            in_time: Runs a read within the command's time limit.
         """
         self._name_region = region
         self._new_client_for_reading = retrying
@@ -51,30 +54,30 @@ class ControlPlane:
         return self._name_region()
 
     def clusters(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
-        """The clusters with these ids, or all; unknown ids are left out."""
-        found: tuple[Cluster, ...] = self._in_time(lambda: self._clusters(ids))
-        return found
+        """Return the clusters with these ids, or all. Unknown ids are left out."""
+        clusters: tuple[Cluster, ...] = self._in_time(lambda: self._describe_clusters(ids))
+        return clusters
 
     def backups(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
-        """The backups of a cluster, or all of the region."""
-        found: tuple[Backup, ...] = self._in_time(lambda: self._backups(cluster_id))
-        return found
+        """Return the backups of a cluster, or all backups of the region."""
+        backups: tuple[Backup, ...] = self._in_time(lambda: self._describe_backups(cluster_id))
+        return backups
 
-    def _clusters(self, ids: Sequence[str]) -> tuple[Cluster, ...]:
+    def _describe_clusters(self, ids: Sequence[str]) -> tuple[Cluster, ...]:
         filters = {"clusterIds": list(ids)} if ids else {}
         with translated("cloudhsm:DescribeClusters"):
-            found = pages(self._questions.describe_clusters, Filters=filters)
-            return tuple(answers.cluster(raw, self.region) for page in found for raw in page["Clusters"])
+            responses = pages(self._read_client.describe_clusters, Filters=filters)
+            return tuple(answers.cluster(raw, self.region) for page in responses for raw in page["Clusters"])
 
-    def _backups(self, cluster_id: str | None) -> tuple[Backup, ...]:
+    def _describe_backups(self, cluster_id: str | None) -> tuple[Backup, ...]:
         filters = {"clusterIds": [cluster_id]} if cluster_id else {}
         with translated("cloudhsm:DescribeBackups"):
-            found = pages(self._questions.describe_backups, Filters=filters)
-            return tuple(answers.backup(raw) for page in found for raw in page["Backups"])
+            responses = pages(self._read_client.describe_backups, Filters=filters)
+            return tuple(answers.backup(raw) for page in responses for raw in page["Backups"])
 
     def prepare(self) -> None:
-        """Load what a change needs, so that its request is sent without delay."""
-        _ = self._changes
+        """Create the client for changes now, so that a later request is sent without delay."""
+        _ = self._change_client
 
     def create_cluster(
         self,
@@ -88,53 +91,57 @@ class ControlPlane:
         retention_days: int | None = None,
     ) -> Cluster:
         """Start to create a cluster."""
-        asked: dict[str, Any] = {"HsmType": hsm_type, "SubnetIds": list(subnets), "Mode": mode}
+        request: dict[str, Any] = {"HsmType": hsm_type, "SubnetIds": list(subnets), "Mode": mode}
         if tags:
-            asked["TagList"] = [{"Key": key, "Value": value} for key, value in tags.items()]
+            request["TagList"] = [{"Key": key, "Value": value} for key, value in tags.items()]
         if network_type:
-            asked["NetworkType"] = network_type
+            request["NetworkType"] = network_type
         if source_backup:
-            asked["SourceBackupId"] = source_backup
+            request["SourceBackupId"] = source_backup
         if retention_days is not None:
-            asked["BackupRetentionPolicy"] = {"Type": "DAYS", "Value": str(retention_days)}
+            request["BackupRetentionPolicy"] = {"Type": "DAYS", "Value": str(retention_days)}
         with translated("cloudhsm:CreateCluster"):
-            return answers.cluster(self._changes.create_cluster(**asked)["Cluster"], self.region)
+            return answers.cluster(self._change_client.create_cluster(**request)["Cluster"], self.region)
 
     def create_hsm(self, cluster_id: str, zone: str, address: str | None = None) -> Hsm:
         """Start to create an HSM; the result already has its id and address."""
-        wanted: dict[str, Any] = {"IpAddress": address} if address else {}
+        address_argument: dict[str, Any] = {"IpAddress": address} if address else {}
         with translated("cloudhsm:CreateHsm"):
-            answer = self._changes.create_hsm(ClusterId=cluster_id, AvailabilityZone=zone, **wanted)
+            answer = self._change_client.create_hsm(ClusterId=cluster_id, AvailabilityZone=zone, **address_argument)
             return answers.hsm(answer["Hsm"])
 
     def initialize(self, cluster_id: str, signed_certificate: str, trust_anchor: str) -> None:
         """Initialize the cluster with the signed certificate and the customer CA's certificate, both PEM."""
         with translated("cloudhsm:InitializeCluster"):
-            self._changes.initialize_cluster(
+            self._change_client.initialize_cluster(
                 ClusterId=cluster_id, SignedCert=signed_certificate, TrustAnchor=trust_anchor
             )
 
     def delete_hsm(self, cluster_id: str, hsm_id: str) -> None:
         """Start the deletion of an HSM."""
         with translated("cloudhsm:DeleteHsm"):
-            self._changes.delete_hsm(ClusterId=cluster_id, HsmId=hsm_id)
+            self._change_client.delete_hsm(ClusterId=cluster_id, HsmId=hsm_id)
 
     def delete_cluster(self, cluster_id: str) -> None:
         """Start the deletion of a cluster without HSMs."""
         with translated("cloudhsm:DeleteCluster"):
-            self._changes.delete_cluster(ClusterId=cluster_id)
+            self._change_client.delete_cluster(ClusterId=cluster_id)
 
     @cached_property
-    def _questions(self) -> CloudHSMV2Client:
+    def _read_client(self) -> CloudHSMV2Client:
         return self._new_client_for_reading()
 
     @cached_property
-    def _changes(self) -> CloudHSMV2Client:
+    def _change_client(self) -> CloudHSMV2Client:
         return self._new_client_for_changes()
 
 
 def pages(operation: Callable[..., Page], marker: str = "NextToken", /, **asked: object) -> Iterator[Page]:
-    """All pages of a result; boto3's own paginators take too long to load."""
+    """Call a boto3 operation repeatedly, and yield each page. boto3's own paginators take too long to load.
+
+    Args:
+        marker: The name of the pagination token, in both the request and the response.
+    """
     while True:
         page = operation(**asked)
         yield page
@@ -144,12 +151,12 @@ def pages(operation: Callable[..., Page], marker: str = "NextToken", /, **asked:
 
 
 def rows(operation: Callable[..., Mapping[str, Any]], member: str, /, **asked: object) -> list[Any]:
-    """The rows of all pages; AWS can return a short or empty page that is not the last."""
+    """Return the list `member` of all pages as one list. A short or empty page need not be the last."""
     return [row for page in pages(operation, **asked) for row in page.get(member, ())]
 
 
 def cluster(raw: ClusterTypeDef, region: str) -> Cluster:
-    """A cluster from DescribeClusters."""
+    """Convert a cluster from DescribeClusters."""
     days = raw.get("BackupRetentionPolicy", {}).get("Value", "")
     return Cluster(
         cluster_id=raw["ClusterId"],
@@ -162,7 +169,7 @@ def cluster(raw: ClusterTypeDef, region: str) -> Cluster:
         vpc_id=raw.get("VpcId", ""),
         security_group=raw.get("SecurityGroup", ""),
         subnets=raw.get("SubnetMapping", {}),
-        hsms=tuple(hsm(each) for each in raw.get("Hsms", ())),
+        hsms=tuple(hsm(raw_hsm) for raw_hsm in raw.get("Hsms", ())),
         created=_utc(raw.get("CreateTimestamp")),
         backup_retention_days=int(days) if days.isdecimal() else None,
         source_backup_id=raw.get("SourceBackupId"),
@@ -173,7 +180,7 @@ def cluster(raw: ClusterTypeDef, region: str) -> Cluster:
 
 
 def hsm(raw: HsmTypeDef) -> Hsm:
-    """An HSM from DescribeClusters or CreateHsm."""
+    """Convert an HSM from DescribeClusters or CreateHsm."""
     return Hsm(
         hsm_id=raw["HsmId"],
         state=HsmState(raw.get("State", "").lower()),
@@ -188,7 +195,7 @@ def hsm(raw: HsmTypeDef) -> Hsm:
 
 
 def _certificates(raw: CertificatesTypeDef) -> Certificates:
-    """A cluster's certificates; AWS sends an empty text for a missing one."""
+    """Convert a cluster's certificates. AWS sends an empty string for a missing one."""
     return Certificates(
         csr=raw.get("ClusterCsr") or None,
         hsm=raw.get("HsmCertificate") or None,
@@ -199,7 +206,7 @@ def _certificates(raw: CertificatesTypeDef) -> Certificates:
 
 
 def backup(raw: BackupTypeDef) -> Backup:
-    """A backup from DescribeBackups."""
+    """Convert a backup from DescribeBackups."""
     return Backup(
         backup_id=raw["BackupId"],
         state=BackupState(raw.get("BackupState", "").lower()),
@@ -219,7 +226,7 @@ def backup(raw: BackupTypeDef) -> Backup:
 
 
 def _utc(time: datetime | None) -> datetime | None:
-    """A time from boto3 in UTC; a time without a zone, which some emulators send, is taken as UTC."""
+    """Convert a time from boto3 to UTC. A time without a zone, which some emulators send, is taken as UTC."""
     if time is None or time.tzinfo is None:
         return time and time.replace(tzinfo=UTC)
     return time.astimezone(UTC)

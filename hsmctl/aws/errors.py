@@ -1,6 +1,7 @@
-"""Translates boto3's errors into hsmctl's, with a hint for each AWS error code.
+"""Translates boto3's exceptions into hsmctl's errors, with a hint for each AWS error code.
 
-botocore is imported only when a request is made.
+Every AWS call runs inside `with aws_errors("service:Action")`. The class of the resulting error decides the exit code,
+and whether trying again may help. botocore is imported only when a request is made.
 """
 
 from __future__ import annotations
@@ -24,12 +25,13 @@ if TYPE_CHECKING:
 
 NOT_ENABLED = "the region is not enabled for this account"
 UNKNOWN_CREDENTIALS = "AWS does not recognize these credentials"
-"""A region that is not enabled says this too, although other regions accept the credentials."""
+"""The message for credentials that AWS does not know. A region that is not enabled answers the same way, although other
+regions accept the credentials."""
 
 DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
 EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
 EXPIRED_OR_SKEWED = "RequestExpired"
-"""EC2 says this about expired credentials too."""
+"""The code for a request with a wrong time. EC2 also uses it for expired credentials."""
 _MOST_SKEW = timedelta(minutes=5)
 _SKEWED = frozenset({"RequestInTheFuture", "RequestTimeTooSkewed"})
 _SKEWED_TEXTS = ("Signature expired", "Signature not yet current")
@@ -78,19 +80,19 @@ _KMS_HINTS = {
     }.items()
     for code in codes.split()
 }
-"""The next step after each refusal of KMS."""
+"""The operator's next step for each error code with which KMS refuses a request."""
 _KMS_MAY_LAG = frozenset({"NotFoundException", "KMSInvalidStateException"})
 _S3_TRANSIENT = frozenset(
     {"BadDigest", "IncompleteBody", "KMS.ThrottlingException", "OperationAborted", "RequestTimeout", "SlowDown"}
 )
-"""Codes of S3 that are no refusal, whatever their HTTP status."""
-_PROFILE = "correct the profile in ~/.aws/config"
-_REGIONS = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
-_CREDENTIALS = "check the context's access key; for a profile: aws sso login, or aws configure"
+"""The error codes of S3 that mean a temporary failure, whatever their HTTP status."""
+_PROFILE_HINT = "correct the profile in ~/.aws/config"
+_REGION_HINT = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
+_CREDENTIALS_HINT = "check the context's access key; for a profile: aws sso login, or aws configure"
 FIX = "hsmctl:fix"
-"""Where the sign-in adds to an answer of AWS how to replace the credentials that it refuses."""
+"""The key under which `sign_in.py` adds a hint to AWS's error response: how to replace the refused credentials."""
 _TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
-"""Parts of the error codes that can go away by themselves although their HTTP status is below 500."""
+"""Substrings of the error codes that mean a temporary failure although their HTTP status is below 500."""
 
 
 class IamDenial(Denied):
@@ -107,13 +109,14 @@ class KmsStateRefusal(Conflict):
 
 @contextmanager
 def translated(action: str) -> Iterator[None]:
-    """Translate the errors that boto3 raises during `action`, which is written as in IAM.
+    """Convert boto3's exceptions in the `with` block to hsmctl's errors, and record the wait as progress.
 
-    Raises:
-        Denied: IAM or AWS refused the credentials.
-        Conflict: the service refused the request.
-        Unreachable: the service failed, throttled the request or could not be reached; the message counts the tries.
-        UsageError: a profile, region or value is wrong, or the lab does not emulate the action.
+    Raises Denied if IAM or AWS refused the credentials, and Conflict if the service refused the request. Raises
+    Unreachable if the service failed, throttled the request or could not be reached; the message counts the tries.
+    Raises UsageError if a profile, region or value is wrong, or the lab does not emulate the action.
+
+    Args:
+        action: The request as IAM names it, such as `cloudhsm:DescribeClusters`.
     """
     from botocore import exceptions as boto
     from botocore.parsers import ResponseParserError
@@ -122,7 +125,7 @@ def translated(action: str) -> Iterator[None]:
         with awaited(action):
             yield
     except boto.ClientError as error:
-        raise refusal(action, error, str(error.response.get(FIX, _CREDENTIALS))) from error
+        raise refusal(action, error, str(error.response.get(FIX, _CREDENTIALS_HINT))) from error
     except boto.PartialCredentialsError as error:
         raise Denied("no AWS credentials", one_line(error), "add what is missing") from error
     except boto.ConfigParseError as error:
@@ -130,7 +133,7 @@ def translated(action: str) -> Iterator[None]:
     except boto.ProfileNotFound as error:
         raise UsageError("AWS configuration", one_line(error), "aws configure list-profiles") from error
     except (boto.InvalidConfigError, boto.UnknownCredentialError) as error:
-        raise UsageError("AWS configuration", one_line(error), _PROFILE) from error
+        raise UsageError("AWS configuration", one_line(error), _PROFILE_HINT) from error
     except boto.MissingDependencyException as error:
         raise _missing_crt() from error
     except boto.InvalidRegionError as error:
@@ -178,7 +181,7 @@ def _iam_hint(action: str) -> str:
 
 
 def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
-    """Translate an AWS error code; `renewal` says how to get other credentials."""
+    """Return hsmctl's error for an AWS error response. `renewal` is the hint on how to get new credentials."""
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
@@ -193,7 +196,7 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
     if code in EXPIRED:
         return Denied("AWS session expired", why, renewal)
     if code == "OptInRequired":
-        return Denied(NOT_ENABLED, why, _REGIONS)
+        return Denied(NOT_ENABLED, why, _REGION_HINT)
     if code in UNKNOWN_KEY:
         return Denied(UNKNOWN_CREDENTIALS, why, renewal)
     service = action.partition(":")[0]
@@ -213,24 +216,27 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
     retries = metadata.get("RetryAttempts", 0)
     tries = f"{retries + 1} tries" if retries else "1 try"
     hint = "try again in a minute; if it lasts, ask AWS Support"
-    if not _may_pass(code, status):
+    if not _is_transient(code, status):
         hint = f"AWS refuses this request as it is; look up {code} in the API reference of {action}"
     return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", hint)
 
 
 def is_refused_as_sent(error: HsmctlError) -> bool:
-    """Return whether CloudHSM refused the request itself, and not for a permission, a quota or a passing failure."""
+    """Return whether CloudHSM found the request itself invalid.
+
+    That excludes a missing permission, a quota and a temporary failure.
+    """
     answer = getattr(error.__cause__, "response", None) or {}
     code = answer.get("Error", {}).get("Code", "")
     if any(word in f"{code} {error.why}".lower() for word in ("limit", "quota")):
         return False
     if isinstance(error, Unreachable) and code:
-        return not _may_pass(code, answer["ResponseMetadata"]["HTTPStatusCode"])
+        return not _is_transient(code, answer["ResponseMetadata"]["HTTPStatusCode"])
     return isinstance(error, CloudHsmRefusal)
 
 
 def _clock_differs(error: ClientError) -> bool:
-    """Return whether the date of an answer shows that AWS would refuse this machine's time."""
+    """Return whether the Date header of a response differs too much from this machine's clock."""
     from email.utils import parsedate_to_datetime  # slow to import
 
     headers = error.response["ResponseMetadata"].get("HTTPHeaders", {})
@@ -241,7 +247,7 @@ def _clock_differs(error: ClientError) -> bool:
     return abs(datetime.now(UTC) - answered_at.replace(tzinfo=UTC)) > _MOST_SKEW
 
 
-def _may_pass(code: str, status: int) -> bool:
+def _is_transient(code: str, status: int) -> bool:
     """Return whether the same request can succeed later."""
     if status >= 500 or status in (408, 409, 429) or code in _S3_TRANSIENT:
         return True

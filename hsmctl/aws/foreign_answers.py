@@ -1,6 +1,7 @@
-"""Recognizes answers that do not come from AWS, such as the page of a proxy or of a captive portal.
+"""Recognizes HTTP responses that do not come from AWS, such as the page of a proxy or of a captive portal.
 
-botocore parses many of them into an empty result, which would look like an account without resources.
+botocore parses many of them into an empty result, which would look like an account without resources. `session.py`
+therefore registers `refuse_foreign` on every client.
 """
 
 from __future__ import annotations
@@ -19,20 +20,20 @@ _REQUEST_IDS = ("x-amzn-requestid", "x-amz-request-id")
 
 
 def not_from_aws(action: str, status: int | None = None) -> Unreachable:
-    """The error for such an answer. It does not quote the answer, which can hold secrets."""
+    """Return the error for a response that is not AWS's. It omits the body, which can hold secrets."""
     why = "the answer is not a valid AWS response" + (f" (HTTP {status})" if status else "")
     return Unreachable(action, why, "check the proxy (HTTPS_PROXY, NO_PROXY) and the endpoint URL")
 
 
 def refuse_foreign(http_response: AWSResponse, parsed: Mapping[str, Any], model: OperationModel, **_: object) -> None:
-    """Botocore's event `after-call`; raises Unreachable unless the answer can be AWS's."""
+    """Handle botocore's event `after-call`: raise Unreachable unless the response can be AWS's."""
     received = http_response.raw is not None  # not so if another handler of botocore has answered
     if received and model.http.get("method") != "HEAD" and _is_foreign(http_response, parsed, model):
         raise not_from_aws(iam_action(model), http_response.status_code)
 
 
 def iam_action(model: OperationModel) -> str:
-    """An operation as IAM calls it."""
+    """Return the name of an operation in IAM, such as `cloudwatch:GetMetricData`."""
     service = model.service_model.signing_name.replace("monitoring", "cloudwatch")
     return f"{service}:{model.name}"
 

@@ -1,9 +1,12 @@
-"""Least-privilege IAM policies for hsmctl (service authorization reference, list_cloudhsm; user guide, IAM).
+"""Builds the least-privilege IAM policies that `hsmctl iam policy` prints, one for each `PolicyRole`.
+
+The hint of a denied request also asks here which policy allows the action. The sources are AWS's service authorization
+reference (list_cloudhsm) and the IAM chapter of the CloudHSM user guide.
 
 DeleteHsm and the Describe actions have no resource-level permissions, so they are allowed on `*`: give these roles only
-to those who need them. The user guide says that no CloudHSM action has resource-level permissions; the service
-authorization reference is newer and lists ARNs. `*` works under both readings, so what creates a cluster has it unless
-the policy is limited to one cluster.
+to those who need them. The user guide says that no CloudHSM action has resource-level permissions, but the newer
+reference lists ARNs. `*` works under both readings, so the actions that create a cluster get it unless the policy is
+limited to one cluster.
 """
 
 from __future__ import annotations
@@ -66,21 +69,21 @@ class PolicyScope:
     """Tag key that a backup or a new cluster must have; by default none."""
 
     def tagged(self, owner: str) -> Mapping[str, Mapping[str, str]]:
-        """Return the condition that the `Request` or the `Resource` has the tag."""
+        """Return the condition that `owner`, which is `Request` or `Resource`, has the tag; empty without one."""
         if self.tag:
             return {"StringLike": {f"aws:{owner}Tag/{self.tag}": "*"}}
         return {}
 
     @property
     def clusters(self) -> tuple[str, ...]:
-        """Return the resources of the actions that bring a cluster up."""
+        """The resources of the actions that set up a cluster: its ARN, or `*` if no cluster is named."""
         if self.cluster == "*":
             return ("*",)
         return (self.arn("cluster", self.cluster),)
 
     @property
     def in_region(self) -> Mapping[str, Mapping[str, str]]:
-        """Return the condition that keeps the limit to a region where `clusters` is no ARN."""
+        """The condition that limits a statement to the region when `clusters` is `*`; otherwise empty."""
         if self.cluster == "*" and self.region != "*":
             return {"StringLike": {"aws:RequestedRegion": self.region}}
         return {}
@@ -95,7 +98,7 @@ PUBLISH_METRICS = Statement(
     actions=("cloudwatch:PutMetricData",),
     conditions={"StringEquals": {"cloudwatch:namespace": OWN_NAMESPACE}},
 )
-_NETWORK = (
+_NETWORK_READ_ACTIONS = (
     "ec2:DescribeInstances",
     "ec2:DescribeNatGateways",
     "ec2:DescribeNetworkAcls",
@@ -136,19 +139,20 @@ _HSM_DEPENDENTS = (
     "ec2:DetachNetworkInterface",
     "ec2:RevokeSecurityGroupEgress",
 )
+"""The EC2 actions that CloudHSM performs with the caller's permissions when it creates or deletes an HSM."""
 
 
 def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
     """Return the statements of a role's policy."""
     return {
-        PolicyRole.VIEWER: _viewer,
-        PolicyRole.AUDITOR: _auditor,
-        PolicyRole.SCALER: _scaler,
-        PolicyRole.PROVISIONER: _provisioner,
-        PolicyRole.BACKUP: _backup,
+        PolicyRole.VIEWER: _viewer_policy,
+        PolicyRole.AUDITOR: _auditor_policy,
+        PolicyRole.SCALER: _scaler_policy,
+        PolicyRole.PROVISIONER: _provisioner_policy,
+        PolicyRole.BACKUP: _backup_policy,
         PolicyRole.KMS: _kms,
-        PolicyRole.DRILL: _drill,
-        PolicyRole.BREAK_GLASS: _break_glass,
+        PolicyRole.DRILL: _drill_policy,
+        PolicyRole.BREAK_GLASS: _break_glass_policy,
         PolicyRole.NETWORK: _network,
     }[role](scope)
 
@@ -163,25 +167,25 @@ def roles_allowing(action: str) -> list[PolicyRole]:
 
 def _network(_: PolicyScope) -> tuple[Statement, ...]:
     return (
-        Statement(sid="NetworkRead", actions=_NETWORK),
+        Statement(sid="NetworkRead", actions=_NETWORK_READ_ACTIONS),
         Statement(sid="LinkHistoryRead", actions=("cloudwatch:GetMetricData",)),
     )
 
 
 def account_statements(role: PolicyRole, role_arns: Sequence[str]) -> Iterator[Statement]:
-    """Let the roles that read networks assume these roles of other accounts."""
+    """Yield the statement that lets a role assume `role_arns`, to read networks of other accounts."""
     if role_arns and role is not PolicyRole.BACKUP:
         yield Statement(sid="OtherAccounts", actions=("sts:AssumeRole",), resources=tuple(role_arns))
 
 
-def _viewer(scope: PolicyScope) -> tuple[Statement, ...]:
+def _viewer_policy(scope: PolicyScope) -> tuple[Statement, ...]:
     logs = f"arn:{scope.partition}:logs:{scope.region}:{scope.account}:log-group:/aws/cloudhsm/*"
     return (
         Statement(sid="CloudHsmRead", actions=("cloudhsm:DescribeBackups", "cloudhsm:DescribeClusters")),
         Statement(
             sid="CloudHsmSharing", actions=("cloudhsm:GetResourcePolicy",), resources=(scope.arn("backup", "*"),)
         ),
-        Statement(sid="NetworkRead", actions=(*_NETWORK, "ec2:DescribeVpcEndpointServices")),
+        Statement(sid="NetworkRead", actions=(*_NETWORK_READ_ACTIONS, "ec2:DescribeVpcEndpointServices")),
         Statement(sid="KmsRead", actions=READ),
         Statement(sid="HealthRead", actions=("cloudwatch:GetMetricData",)),
         Statement(
@@ -196,9 +200,9 @@ def _viewer(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
-def _auditor(scope: PolicyScope) -> tuple[Statement, ...]:
+def _auditor_policy(scope: PolicyScope) -> tuple[Statement, ...]:
     return (
-        *_viewer(scope),
+        *_viewer_policy(scope),
         Statement(
             sid="IamRead",
             actions=(
@@ -230,9 +234,9 @@ def _auditor(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
-def _scaler(scope: PolicyScope) -> tuple[Statement, ...]:
+def _scaler_policy(scope: PolicyScope) -> tuple[Statement, ...]:
     return (
-        *_viewer(scope),
+        *_viewer_policy(scope),
         Statement(
             sid="HsmCreate", actions=("cloudhsm:CreateHsm",), resources=scope.clusters, conditions=scope.in_region
         ),
@@ -241,12 +245,12 @@ def _scaler(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
-def _provisioner(scope: PolicyScope) -> tuple[Statement, ...]:
+def _provisioner_policy(scope: PolicyScope) -> tuple[Statement, ...]:
     service = {"StringEquals": {"iam:AWSServiceName": "cloudhsm.amazonaws.com"}}
     role = f"arn:{scope.partition}:iam::{scope.account}:role/aws-service-role/cloudhsm.amazonaws.com/*"
     on_clusters = partial(Statement, resources=scope.clusters, conditions=scope.in_region)
     return (
-        *_scaler(scope),
+        *_scaler_policy(scope),
         Statement(sid="ClusterCreate", actions=("cloudhsm:CreateCluster",), conditions=scope.tagged("Request")),
         on_clusters(sid="ClusterClaim", actions=("cloudhsm:InitializeCluster",)),
         on_clusters(sid="ClusterTag", actions=("cloudhsm:TagResource",)),
@@ -258,7 +262,7 @@ def _provisioner(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
-def _backup(scope: PolicyScope) -> tuple[Statement, ...]:
+def _backup_policy(scope: PolicyScope) -> tuple[Statement, ...]:
     return (
         Statement(sid="BackupRead", actions=("cloudhsm:DescribeBackups", "cloudhsm:DescribeClusters")),
         Statement(
@@ -284,9 +288,9 @@ def _kms(scope: PolicyScope) -> tuple[Statement, ...]:
     service = {"StringEquals": {"iam:AWSServiceName": "cks.kms.amazonaws.com"}}
     aliases = f"arn:{scope.partition}:kms:{scope.region}:{scope.account}:alias/*"
     return (
-        *_viewer(scope),
+        *_viewer_policy(scope),
         Statement(sid="KeyStores", actions=STORES),
-        *_on_kms_keys("KmsKeys", KEYS),
+        *_kms_key_statements("KmsKeys", KEYS),
         Statement(
             sid="KmsTagNewKeys",
             actions=("kms:TagResource",),
@@ -297,7 +301,7 @@ def _kms(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
-def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
+def _kms_key_statements(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
     """Return the statements for the keys of key stores and imported keys, and for no other KMS key."""
     return tuple(
         Statement(sid=sid + kind, actions=actions, conditions={"StringEquals": {"kms:KeyOrigin": origin}})
@@ -305,17 +309,20 @@ def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
     )
 
 
-def _drill(scope: PolicyScope) -> tuple[Statement, ...]:
-    """Allow drills. CreateCluster with a tag needs TagResource, which no condition key limits to new clusters."""
+def _drill_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+    """Return the policy for restore tests, which may change only clusters that have the drill tag.
+
+    CreateCluster with a tag also needs TagResource, and no condition key limits that to new clusters.
+    """
     drill_scope = replace(scope, tag=DRILL_TAG)
     clusters = (scope.arn("cluster", "*"),)
     creates = ("cloudhsm:CreateCluster", "cloudhsm:TagResource")
     changes = ("cloudhsm:CreateHsm", "cloudhsm:DeleteCluster")
     return (
-        *_viewer(scope),
+        *_viewer_policy(scope),
         *(
             statement
-            for statement in _provisioner(scope)
+            for statement in _provisioner_policy(scope)
             if statement.sid in ("HsmDelete", "HsmNetwork", "ServiceRole")
         ),
         Statement(sid="DrillCreate", actions=creates, conditions=drill_scope.tagged("Request")),
@@ -324,9 +331,9 @@ def _drill(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
-def _break_glass(scope: PolicyScope) -> tuple[Statement, ...]:
+def _break_glass_policy(scope: PolicyScope) -> tuple[Statement, ...]:
     return (
-        *_viewer(scope),
+        *_viewer_policy(scope),
         Statement(
             sid="DestroyCluster",
             actions=("cloudhsm:DeleteCluster", "cloudhsm:ModifyCluster"),
@@ -340,7 +347,7 @@ def _break_glass(scope: PolicyScope) -> tuple[Statement, ...]:
             conditions=scope.tagged("Resource"),
         ),
         Statement(sid="DestroyKeyStore", actions=("kms:DeleteCustomKeyStore",)),
-        *_on_kms_keys("DestroyKmsKeys", ("kms:ScheduleKeyDeletion",)),
+        *_kms_key_statements("DestroyKmsKeys", ("kms:ScheduleKeyDeletion",)),
         Statement(sid="DestroyGroup", actions=("ec2:DeleteSecurityGroup",)),
     )
 
@@ -358,9 +365,10 @@ _DANGEROUS = (
 
 
 def network_statements(granted: Sequence[Statement], networks: Sequence[str]) -> Iterator[Statement]:
-    """Deny the dangerous actions among those granted, except from these address ranges and VPCs.
+    """Yield a statement that denies the dangerous granted actions, except from these CIDRs and VPCs.
 
-    What CloudHSM does in EC2 for the caller comes from AWS's own addresses (IAM user guide, aws:ViaAWSService).
+    Calls that CloudHSM makes to EC2 for the caller come from AWS's own addresses, so they are exempt (IAM user guide,
+    aws:ViaAWSService).
     """
     actions = tuple(action for action in _DANGEROUS if any(action in statement.actions for statement in granted))
     conditions: dict[str, Mapping[str, str | tuple[str, ...]]] = {"Bool": {"aws:ViaAWSService": "false"}}
@@ -378,7 +386,10 @@ _READERS = (PolicyRole.VIEWER, PolicyRole.AUDITOR)
 
 
 def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_key: str) -> Iterator[Statement]:
-    """Yield what a role needs in the bucket; roles that change nothing add only their sync checks."""
+    """Yield the statements that a role needs for the team's shared state in S3.
+
+    Read-only roles may write only the results of their sync checks, not the journal or locks.
+    """
     bucket = f"arn:{scope.partition}:s3:::{url.bucket}"
     folder = f"{bucket}/{url.prefix}"
     put = ("s3:PutObject",)
@@ -389,7 +400,7 @@ def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_ke
         only_new = {"Null": {"s3:if-none-match": "false"}}
         yield Statement(sid="StateJournal", actions=put, resources=(f"{folder}journal/*",), conditions=only_new)
         yield Statement(sid="StateLocks", actions=put, resources=(f"{folder}locks/*",))
-    # The context names the bucket if it uses S3 Bucket Keys, and otherwise the object.
+    # The encryption context names the bucket if it uses S3 Bucket Keys, and otherwise the object.
     for sid, arn in (("StateBucketKey", bucket), ("StateObjectKeys", f"{folder}*")):
         through_s3 = {"StringLike": {"kms:ViaService": "s3.*", "kms:EncryptionContext:aws:s3:arn": arn}}
         actions = ("kms:Decrypt", "kms:GenerateDataKey")
@@ -406,12 +417,14 @@ READ = (
     "kms:ListKeys",
     "kms:ListResourceTags",
 )
+"""The KMS actions that read keys."""
 STORES = (
     "kms:ConnectCustomKeyStore",
     "kms:CreateCustomKeyStore",
     "kms:DisconnectCustomKeyStore",
     "kms:UpdateCustomKeyStore",
 )
+"""The KMS actions that manage custom key stores, except deleting them."""
 KEYS = (
     "kms:CancelKeyDeletion",
     "kms:CreateAlias",
@@ -422,3 +435,4 @@ KEYS = (
     "kms:ImportKeyMaterial",
     "kms:TagResource",
 )
+"""The KMS actions that manage keys, except deleting them."""

@@ -1,4 +1,8 @@
-"""KMS key stores: why KMS could not connect one, and how to repair it (KMS developer guide, fix-keystore)."""
+"""Describes KMS custom key stores, which keep KMS keys in a CloudHSM cluster, and their connection errors.
+
+For each ConnectionErrorCode, `KEY_STORE_ERRORS` has the cause and the repair that findings and hints show. The source
+is the KMS developer guide, fix-keystore.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +43,7 @@ class KeyStoreError:
     """The meaning of a ConnectionErrorCode."""
 
     means: str
+    """The cause, as a sentence for the operator."""
     repair: str
     """What to do between disconnecting the key store and connecting it again."""
 
@@ -76,4 +81,4 @@ KEY_STORE_ERRORS: Mapping[str, KeyStoreError] = {
         "the user kmsuser does not exist on every HSM", "create or repair it as admin and give KMS its password"
     ),
 }
-"""By ConnectionErrorCode; codes of external key stores (XKS_*) have nothing to do with CloudHSM."""
+"""The meaning of each ConnectionErrorCode. Those of external key stores (XKS_*) do not concern CloudHSM."""

@@ -1,4 +1,4 @@
-"""Lists the KMS custom key stores that use CloudHSM clusters."""
+"""Lists the KMS custom key stores that use CloudHSM clusters, to tell whether KMS depends on a cluster."""
 
 from __future__ import annotations
 
@@ -19,24 +19,22 @@ class AwsKeyStores:
         self._aws = aws
 
     def all(self) -> tuple[KeyStore, ...]:
-        """All key stores that use a CloudHSM cluster; external key stores are left out.
+        """Return all key stores that use a CloudHSM cluster. External key stores are left out.
 
-        Raises:
-            Denied: IAM does not allow kms:DescribeCustomKeyStores.
-            Unreachable: KMS did not answer.
+        Raises Denied if IAM does not allow kms:DescribeCustomKeyStores, and Unreachable if KMS does not answer.
         """
         stores: list[KeyStore] = []
         request: dict[str, Any] = {}
         with translated("kms:DescribeCustomKeyStores"):
             while True:
                 answer = self._aws().client("kms").describe_custom_key_stores(**request)
-                stores += [_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]
+                stores += [_parse_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]
                 if not answer.get("Truncated"):
                     return tuple(stores)
                 request["Marker"] = answer["NextMarker"]
 
 
-def _store(raw: dict[str, Any]) -> KeyStore:
+def _parse_store(raw: dict[str, Any]) -> KeyStore:
     return KeyStore(
         store_id=raw["CustomKeyStoreId"],
         name=raw.get("CustomKeyStoreName", raw["CustomKeyStoreId"]),

@@ -1,4 +1,4 @@
-"""The values of the HSMs' CloudWatch metrics."""
+"""The types for CloudWatch data points of HSMs, shared by the areas that read and judge metrics."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 OWN_NAMESPACE = "hsmctl"
-"""Where hsmctl publishes its own metrics."""
+"""The CloudWatch namespace in which hsmctl publishes its own metrics."""
 
 
 @dataclass(frozen=True, slots=True)

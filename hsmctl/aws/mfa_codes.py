@@ -1,4 +1,8 @@
-"""Asks for the codes of MFA devices, for all AWS sessions of the process."""
+"""Prompts for the MFA codes with which AWS profiles assume their roles.
+
+`sign_in.py` calls it. One process can have many AWS sessions, such as one for each region, and all share `MFA_CODES`,
+so that the operator does not get a prompt from each.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,11 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret
 
 
 class MfaCodes:
-    """Once a device's code was missing or refused, other threads, regions and refreshes do not ask for another."""
+    """Prompts for MFA codes, and remembers failures by device.
+
+    Once a device's code was missing or refused, other threads, regions and refreshes get the same error instead of
+    another prompt.
+    """
 
     def __init__(self) -> None:
         self.turn = RLock()
@@ -19,10 +27,9 @@ class MfaCodes:
         self._failures: dict[str, HsmctlError] = {}
 
     def code(self, device: str, ask: Callable[[Prompt], Secret]) -> str:
-        """The code that the user types.
+        """Prompt for the device's code and return it.
 
-        Raises:
-            HsmctlError: there is none, now or at an earlier question.
+        Raises an HsmctlError if no valid code is entered, or if an earlier attempt for this device has failed.
         """
         if failure := self._failures.get(device):
             raise failure.with_traceback(None)
@@ -37,17 +44,17 @@ class MfaCodes:
         return code
 
     def failed(self, device: str, error: HsmctlError) -> None:
-        """Give this error instead of asking for the device's code again."""
+        """Remember the error, and raise it from now on instead of prompting for the device's code."""
         self._failures[device] = error
 
     def raise_if_interrupted(self) -> None:
-        """Raise Interrupted if a question was answered with Ctrl-C."""
+        """Raise Interrupted if the operator pressed Ctrl-C at a prompt for a code."""
         for failure in self._failures.values():
             if isinstance(failure, Interrupted):
                 raise failure
 
     def ask_again(self) -> bool:
-        """Ask again when a code is needed; returns whether one has failed."""
+        """Forget all failures, so that codes are prompted for again. Return whether there were any."""
         has_failed = bool(self._failures)
         self._failures.clear()
         return has_failed

@@ -1,4 +1,4 @@
-"""The partition of a region, which is the second part of every ARN there."""
+"""Maps regions to AWS partitions, such as `aws-cn`, without calling AWS. ARNs and IAM policies need them."""
 
 from __future__ import annotations
 
@@ -12,28 +12,30 @@ _PARTITIONS = {
     "eusc-": ("aws-eusc", "eusc-de-east-1"),
     "": ("aws", "us-east-1"),
 }
-"""By the beginning of a region's name: its partition, and the region of that partition's global services."""
+"""For each prefix of a region's name, the partition and the region of that partition's global services."""
 
 
 def partition_of(region: str) -> str:
-    """The partition of a region."""
+    """Return the partition of a region."""
     return _entry(region)[0]
 
 
 def iam_region(region: str) -> str:
-    """The region of the same partition that has IAM's events."""
+    """Return the region of the same partition in which CloudTrail records IAM's events."""
     return _entry(region)[1]
 
 
 def known_regions() -> list[str]:
-    """The regions with CloudHSM that the SDK knows, in all partitions; AWS is not asked."""
+    """Return the regions with CloudHSM that botocore knows, in all partitions."""
     from botocore.loaders import create_loader
     from botocore.regions import EndpointResolver
 
-    known = EndpointResolver(create_loader().load_data("endpoints"))
-    partitions = known.get_available_partitions()
-    return [name for each in partitions for name in sorted(known.get_available_endpoints("cloudhsmv2", each))]
+    resolver = EndpointResolver(create_loader().load_data("endpoints"))
+    partitions = resolver.get_available_partitions()
+    return [
+        name for partition in partitions for name in sorted(resolver.get_available_endpoints("cloudhsmv2", partition))
+    ]
 
 
 def _entry(region: str) -> tuple[str, str]:
-    return next(entry for start, entry in _PARTITIONS.items() if region.startswith(start))
+    return next(entry for prefix, entry in _PARTITIONS.items() if region.startswith(prefix))

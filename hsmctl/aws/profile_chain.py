@@ -1,4 +1,8 @@
-"""The profiles that one sign-in goes through, and how to renew it."""
+"""Follows the `source_profile` links of an AWS profile to the profile that really holds credentials.
+
+`sign_in.py` learns from this chain whether an MFA code is needed, and which command renews expired credentials, such as
+`aws sso login`.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +16,14 @@ from hsmctl.base.text_format import shell_word
 
 @dataclass(frozen=True, slots=True)
 class ProfileChain:
-    """A profile, then those from which it assumes its role."""
+    """An AWS profile, followed by each profile from which the one before assumes its role."""
 
     profiles: Mapping[str, Mapping[str, Any]]
     """The settings by name; the last profile is the source of the credentials."""
 
     @classmethod
     def of(cls, name: str, all_profiles: Mapping[str, Mapping[str, Any]]) -> Self:
-        """The chain that begins with this profile."""
+        """Build the chain that begins with the profile `name`."""
         profiles = {name: all_profiles.get(name, {})}
         while "role_arn" in profiles[name]:
             source = profiles[name].get("source_profile", "")
@@ -31,17 +35,17 @@ class ProfileChain:
 
     @property
     def needs_mfa(self) -> bool:
-        """Whether a role asks for an MFA code."""
+        """Whether any role in the chain requires an MFA code."""
         return any("role_arn" in settings and "mfa_serial" in settings for settings in self.profiles.values())
 
     @property
     def source(self) -> str:
-        """The name of the last profile, as a word of a command."""
+        """The name of the last profile, quoted for a shell."""
         return shell_word(list(self.profiles)[-1])
 
     @property
     def renewal(self) -> str:
-        """How to get new credentials for the source."""
+        """The hint on how to get new credentials for the last profile."""
         settings = list(self.profiles.values())[-1]
         if "sso_session" in settings or "sso_start_url" in settings:
             return f"aws sso login --profile {self.source}"
@@ -56,7 +60,7 @@ class ProfileChain:
         return "choose a profile that has credentials, or make one: aws configure sso, or aws configure"
 
     def after_refusal(self, method: str) -> str:
-        """What to do when AWS refuses the credentials that botocore got by this method."""
+        """Return the hint for refused credentials. `method` is botocore's name for their origin."""
         if method == "env":
             return "renew AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or unset them"
         if method == "assume-role":

@@ -1,4 +1,7 @@
-"""The credentials of assumed roles, shared with the AWS CLI so that one MFA code serves both until they expire."""
+"""Caches the credentials of assumed roles in the AWS CLI's folder, in the format that the AWS CLI uses.
+
+One MFA code then serves both programs until the credentials expire. `sign_in.py` hands the cache to botocore.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,19 @@ FOLDER = "~/.aws/cli/cache"
 _SECRETS = ("AccessKeyId", "SecretAccessKey", "SessionToken")
 
 _unsaved: dict[Path, dict[str, Any]] = {}
-"""What could not be written; it serves the other sessions of this process."""
+"""The entries that could not be written to disk, by path. They still serve the other sessions of this process."""
 
 
 class RoleCache:
     """A cache for botocore. Unlike botocore's own, it survives a damaged file and a folder that cannot be written."""
 
     def __init__(self, own_folder: Path | None = None) -> None:
-        """With `own_folder` the AWS CLI's is only read, so that it never gets the credentials of an emulator."""
+        """Prepare the cache.
+
+        Args:
+            own_folder: Where to write instead of the AWS CLI's folder, which is then only read. That keeps the
+                credentials of an emulator away from the AWS CLI.
+        """
         self._shared_folder = Path(FOLDER).expanduser()
         self._folder = own_folder or self._shared_folder
 
@@ -48,7 +56,7 @@ class RoleCache:
             _unsaved.pop(path, None)
 
     def _entry(self, key: str) -> dict[str, Any] | None:
-        """The saved answer of STS; None if there is none that can be used."""
+        """Return the cached response of STS, or None if there is no usable one."""
         return self._read(self._folder / f"{key}.json") or self._read(self._shared_folder / f"{key}.json")
 
     def _read(self, path: Path) -> dict[str, Any] | None:

@@ -1,4 +1,8 @@
-"""The formats in which a secret or parameter holds a password: JSON, `user:password`, or the password alone."""
+"""Extracts a password from the value of a secret or parameter in AWS, and writes a new one in the same format.
+
+The value may be a JSON object, `user:password` as in a CloudHSM PIN, or the password alone. Applications read the same
+secret, so its format must survive a password change. `secrets.py` makes the AWS calls.
+"""
 
 from __future__ import annotations
 
@@ -13,26 +17,30 @@ from hsmctl.base.secret import EXACT_COMMAND, Secret
 
 _PASSWORD_FIELDS = ("password", "hsm_password")
 _USER_FIELDS = ("username", "hsm_user", "user")
-"""In any case; `HSM_USER` and `HSM_PASSWORD` are what the JCE provider reads."""
+"""The field names are matched in any case. `HSM_USER` and `HSM_PASSWORD` are what the JCE provider reads."""
 _FORMATS = 'store {"username": "…", "password": "…"}, or the password alone'
 _FIELD_NAME = re.compile(r"[A-Za-z_.-]{1,40}\d?")
-"""Other names are not shown, because a password can have been entered as the name."""
+"""Matches the field names that an error may show. Any other name could be a password that was entered as a name."""
 
 
 def password_in(value: str, user: str, what: str, field: str = "") -> Secret:
-    """The password in a value; `field` chooses the field of a JSON object.
+    """Return the password of `user` from a stored value.
 
-    Raises:
-        UsageError: there is none, it looks like a mistake, or it is another user's. No login is spent on those.
+    Raises UsageError if there is none, it looks like a mistake, or it is another user's, so that no login attempt is
+    wasted on it.
+
+    Args:
+        what: Names the secret in errors.
+        field: The JSON field that holds the password; empty for the usual names.
     """
     text = value.removeprefix("\ufeff").rstrip("\r\n")
     owner = user
     password = text
-    if (members := _members(text)) is not None:
-        password = _password_of(members, what, field)
+    if (members := _parse_json_object(text)) is not None:
+        password = _password_from_json(members, what, field)
         # A secret whose field must be chosen can hold several users' passwords.
         if not field or field.lower() in _PASSWORD_FIELDS:
-            owner = str(members.get(_field_among(members, _USER_FIELDS), user))
+            owner = str(members.get(_find_field(members, _USER_FIELDS), user))
     elif looks_like_json(text):
         raise UsageError(what, "not used, because it is not a valid JSON object", _FORMATS)
     elif field:
@@ -53,25 +61,25 @@ def password_in(value: str, user: str, what: str, field: str = "") -> Secret:
 
 
 def with_password(old: str | None, user: str, password: Secret, field: str = "") -> str:
-    """The value that holds a new password in the format of the old value, which applications read."""
+    """Return the value to store: the new password in the format of `old`, or as JSON if that is None."""
     if old is None:
         return json.dumps({"username": user, field or "password": password.reveal()})
-    members = _members(old.removeprefix("\ufeff"))
+    members = _parse_json_object(old.removeprefix("\ufeff"))
     if members is None:
         return _user_prefix(old) + password.reveal()
-    name = field or _field_among(members, _PASSWORD_FIELDS) or "password"
+    name = field or _find_field(members, _PASSWORD_FIELDS) or "password"
     prefix = _user_prefix(str(members.get(name, ""))) if field else ""
     return json.dumps({**members, name: prefix + password.reveal()})
 
 
 def _user_prefix(pin: str) -> str:
-    """The `user:` of a PKCS#11 PIN; empty for a password alone."""
+    """Return the `user:` of a PKCS#11 PIN; empty for a password alone."""
     user, colon, _ = pin.rpartition(":")
     return user + colon
 
 
-def _password_of(members: dict[str, Any], what: str, field: str) -> str:
-    name = field or _field_among(members, _PASSWORD_FIELDS)
+def _password_from_json(members: dict[str, Any], what: str, field: str) -> str:
+    name = field or _find_field(members, _PASSWORD_FIELDS)
     if not name or name not in members:
         shown = ", ".join(filter(_FIELD_NAME.fullmatch, members))
         why = f"it has no field {field or 'password'}"
@@ -84,8 +92,8 @@ def _password_of(members: dict[str, Any], what: str, field: str) -> str:
     return password
 
 
-def _field_among(members: dict[str, Any], names: tuple[str, ...]) -> str:
-    """The first of these fields that the object has, as it is spelled there; empty if it has none."""
+def _find_field(members: dict[str, Any], names: tuple[str, ...]) -> str:
+    """Return the first of these fields that the object has, as it is spelled there; empty if none."""
     spellings = {name.lower(): name for name in members}
     for name in names:
         if name in members:
@@ -95,8 +103,8 @@ def _field_among(members: dict[str, Any], names: tuple[str, ...]) -> str:
     return ""
 
 
-def _members(value: str) -> dict[str, Any] | None:
-    """The members of a JSON object; None for any other text."""
+def _parse_json_object(value: str) -> dict[str, Any] | None:
+    """Parse a JSON object, or return None for any other text."""
     with suppress(ValueError, RecursionError):
         if isinstance(document := json.loads(value), dict):
             return document

@@ -1,4 +1,10 @@
-"""Passwords in AWS Secrets Manager and in the Parameter Store of AWS Systems Manager."""
+"""Reads and writes HSM users' passwords in Secrets Manager and in Systems Manager's Parameter Store.
+
+Logins read a password here, and commands that create users or change passwords save one. A new password is first saved
+as *pending*, so that a crash cannot lose it while the HSMs are changed, and the replaced one can be kept. These extra
+values are addressed by a suffix: in Parameter Store it extends the name, and in Secrets Manager it selects a staging
+label.
+"""
 
 from __future__ import annotations
 
@@ -23,12 +29,12 @@ PENDING = "AWSPENDING"
 _MISSING = ("ResourceNotFoundException", "ParameterNotFound")
 _EXISTS = ("ResourceExistsException", "ParameterAlreadyExists")
 _REFUSED = ("InvalidRequestException", "InvalidParameterException", "ValidationException", "LimitExceededException")
-_KEY = ("DecryptionFailure", "EncryptionFailure", "InvalidKeyId")
+_KMS_KEY_ERRORS = ("DecryptionFailure", "EncryptionFailure", "InvalidKeyId")
 _KEY_DENIED = re.compile(r"Access to KMS|perform: kms:|Service: (AWSKMS|Kms)")
 """A refusal by the KMS key has the same error code as one by IAM; only AWS's message tells them apart."""
 _KEY_FIX = "allow kms:Decrypt on its KMS key, and kms:GenerateDataKey and kms:Encrypt to save; check the key policy too"
-_LABELLING = ("UpdateSecretVersionStage", "PutSecretValue")
-_READING = ("GetSecretValue", "GetParameter")
+_LABEL_OPERATIONS = ("UpdateSecretVersionStage", "PutSecretValue")
+_READ_OPERATIONS = ("GetSecretValue", "GetParameter")
 
 
 class PasswordDenial(IamDenial):
@@ -49,9 +55,11 @@ class AwsPassword:
     """One user's password in a secret or a parameter, which is named by its name or ARN."""
 
     def __init__(self, aws: Aws, source: Source, user: str, *, suffix: str = "") -> None:
-        """Prepare the storage; `user` is empty for a token without users.
+        """Prepare the access; nothing is read yet.
 
-        A suffix means a password beside the current one: a parameter with a longer name, or a version of the secret.
+        Args:
+            user: The HSM user whose password it is; empty for a token without users.
+            suffix: Empty for the current password. Otherwise it selects a pending or replaced one.
         """
         self._aws = aws
         self._source = source
@@ -63,23 +71,19 @@ class AwsPassword:
 
     @property
     def says(self) -> str:
-        """Return the place, for messages."""
+        """The location as it appears in messages, such as `secret NAME`."""
         if self._is_parameter:
             return f"parameter {self._name}"
         return f"secret {self._name}" + (f" ({self._stage})" if self._suffix else "")
 
     @property
     def word(self) -> str:
-        """Return the text that names this place."""
+        """The location as it is typed, such as `ssm:NAME#FIELD`."""
         field = self._source.json_field
         return f"{self._source.kind}:{self._name}" + (f"#{field}" if field else "")
 
     def required(self) -> Secret:
-        """Return the password.
-
-        Raises:
-            UsageError: there is none, or as for `read`.
-        """
+        """Return the password as `read` does, but raise UsageError if there is none."""
         if (password := self.read()) is None:
             why = f"it does not exist in {self._region}, or has no value"
             raise UsageError(self.says, why, "correct its name in the context; for another region give its ARN")
@@ -101,7 +105,7 @@ class AwsPassword:
         return password
 
     def check_free(self) -> None:
-        """Refuse a place that has a value, and a parameter of another account."""
+        """Raise an error if the location already has a value, or is a parameter of another account."""
         self._name_to_write()
         if self.read() is not None:
             raise Conflict(self.says, "it already has a value, which hsmctl will not overwrite", "choose another name")
@@ -125,7 +129,7 @@ class AwsPassword:
                 raise Conflict(self.says, "it does not exist", "create it first, or give its name instead of an ARN")
 
     def pending(self) -> AwsPassword:
-        """Return where the user's next password is kept until it is set."""
+        """Return the location of the user's next password, which is kept there until the HSMs have it."""
         return self.copy(PENDING_SUFFIX)
 
     def replace(self, secret: Secret) -> None:
@@ -146,15 +150,15 @@ class AwsPassword:
         )
 
     def discard(self) -> None:
-        """Delete the pending parameter, or take the label off the pending version."""
+        """Delete this parameter, or remove this version's staging label. It is used for a pending password."""
         if self._is_parameter:
             self._call("DeleteParameter", Name=self._name_to_write())
-        elif version := self._version():
+        elif version := self._get_secret_version():
             label = {"VersionStage": self._stage, "RemoveFromVersionId": version["VersionId"]}
             self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
 
     def copy(self, suffix: str) -> AwsPassword:
-        """Return the parameter beside this one, or a labelled version of the secret."""
+        """Return the location with this suffix: a parameter beside this one, or a version of the secret."""
         return AwsPassword(self._aws, self._source, self._user, suffix=self._suffix + suffix)
 
     def version_suffix(self) -> str:
@@ -170,12 +174,15 @@ class AwsPassword:
         return f":{answer['Parameter']['Version']}"
 
     def keep(self, suffix: str) -> None:
-        """Copy the parameter, or label the version: Secrets Manager deletes versions without a label."""
+        """Preserve the present value under `suffix`, by copying the parameter or labelling the version.
+
+        Secrets Manager deletes versions that have no label.
+        """
         copy = self.copy(suffix)
         if self._is_parameter:
             if value := self._value():
                 copy._put_parameter(value, overwrite=False)
-        elif version := self._version():
+        elif version := self._get_secret_version():
             label = {"VersionStage": copy._stage, "MoveToVersionId": version["VersionId"]}
             self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
 
@@ -193,14 +200,14 @@ class AwsPassword:
         """Return the KMS key and tier of the parameter, which GetParameter does not tell; None if IAM hides them."""
         name = self._name_to_write()
         with suppress(Denied):
-            versions = self._pages("GetParameterHistory", Name=name, MaxResults=50)
+            versions = self._list_parameters("GetParameterHistory", Name=name, MaxResults=50)
             return max(versions, key=lambda version: version["Version"], default={})
         with suppress(Denied):
             filters = [{"Key": "Name", "Option": "Equals", "Values": [name]}]
-            return next(self._pages("DescribeParameters", ParameterFilters=filters), None)
+            return next(self._list_parameters("DescribeParameters", ParameterFilters=filters), None)
         return None
 
-    def _pages(self, operation: str, **request: object) -> Iterator[dict[str, Any]]:
+    def _list_parameters(self, operation: str, **request: object) -> Iterator[dict[str, Any]]:
         while page := self._call(operation, **request):
             yield from page["Parameters"]
             if not page.get("NextToken"):
@@ -229,16 +236,16 @@ class AwsPassword:
         if self._is_parameter:
             if answer := self._call("GetParameter", Name=self._name, WithDecryption=True):
                 return str(answer["Parameter"]["Value"]), str(answer["Parameter"].get("Version", ""))
-        elif answer := self._version():
+        elif answer := self._get_secret_version():
             return str(answer.get("SecretString", "")), str(answer.get("VersionId", ""))
         return None, ""
 
-    def _version(self) -> Any:  # noqa: ANN401 - boto3's answer
+    def _get_secret_version(self) -> Any:  # noqa: ANN401 - boto3's answer
         return self._call("GetSecretValue", SecretId=self._name, VersionStage=self._stage)
 
     @property
     def _stage(self) -> str:
-        """Return the staging label of the secret's version."""
+        """The staging label of the secret's version."""
         if self._pending:
             return PENDING
         return self._suffix.lstrip(".") or CURRENT
@@ -254,7 +261,7 @@ class AwsPassword:
             return parts[3]
         return self._aws.plane.region
 
-    def _labels_fix(self) -> str:
+    def _too_many_labels_hint(self) -> str:
         secret = f"--secret-id {shell_word(self._name)}"
         describe = AwsCommand(f"secretsmanager describe-secret {secret}", region=self._region)
         label = "--version-stage LABEL --remove-from-version-id ID"
@@ -265,9 +272,12 @@ class AwsPassword:
         )
 
     def _denial(self, operation: str, why: str) -> IamDenial:
-        """Return IAM's refusal with the policy that allows the request; only a change reads a pending password."""
+        """Return the error for a denied request, with the policy that would allow it.
+
+        A pending password is read only during a change, so its hint names the policy for saving.
+        """
         what = f"{self._source.kind}:{operation} denied"
-        if operation in _READING and not self._pending:
+        if operation in _READ_OPERATIONS and not self._pending:
             return PasswordDenial(what, why, f"{self._source.kind}:{self._name}")
         command = Command("iam policy", "viewer", cluster=None, options={"--sink": self._current.word})
         return IamDenial(what, why, "add a policy to your role that can read and save this password: " + command)
@@ -286,12 +296,12 @@ class AwsPassword:
                 why = error.response["Error"].get("Message", "").rstrip(".")
                 if code in (*_MISSING, *_EXISTS):
                     return None
-                if code in _KEY or _KEY_DENIED.search(why):
+                if code in _KMS_KEY_ERRORS or _KEY_DENIED.search(why):
                     raise Denied(self.says, why, _KEY_FIX) from error
                 if code in DENIED:
                     raise self._denial(operation, why) from error
-                if code == "LimitExceededException" and operation in _LABELLING:
-                    raise Conflict(self.says, why, self._labels_fix()) from error
+                if code == "LimitExceededException" and operation in _LABEL_OPERATIONS:
+                    raise Conflict(self.says, why, self._too_many_labels_hint()) from error
                 if code in _REFUSED:
                     raise Conflict(self.says, why, "check its name, and that it is not being deleted") from error
                 raise

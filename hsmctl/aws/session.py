@@ -1,8 +1,11 @@
-"""Connects to AWS: credentials, endpoints, retries, and the caller's identity from STS.
+"""Creates all of hsmctl's boto3 clients, with their credentials, endpoints, timeouts and retries.
 
-boto3 is imported only when a request is made, because it takes long to load.
+`Aws` is the session of one context, and `StsIdentity` checks which account it belongs to. Reads are retried. A change
+is repeated only after throttling, because cloudhsmv2 has no client token, and a change without an answer may have
+happened.
 
-Other changes are sent once: cloudhsmv2 has no client token, and a change without an answer may have happened.
+The lab, hsmctl's emulation of AWS, must be on localhost and real AWS must not be; every client's endpoint is checked
+for that. boto3 is imported only when a request is made, because it loads slowly.
 """
 
 from __future__ import annotations
@@ -44,34 +47,34 @@ if TYPE_CHECKING:
 
 TRIES = 5
 _FIRST_PAUSE = 0.5
-_CODES = frozenset({"Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"})
+_THROTTLING_CODES = frozenset({"Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"})
 
 
 class ThrottlingRetry:
-    """A boto3 client that repeats throttled calls; the pause doubles each time."""
+    """Wraps a boto3 client and repeats throttled calls. The pause doubles each time."""
 
     def __init__(self, client: Any, sleep: Callable[[float], None] = time.sleep) -> None:  # noqa: ANN401 - any client
         self._client = client
         self._sleep = sleep
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
-        """The operation of this name."""
+        """Return the client's operation of this name, wrapped in the retries."""
         operation = getattr(self._client, name)
 
-        def call(**asked: object) -> Any:  # noqa: ANN401 - any answer
-            return self._sent(operation, asked)
+        def call(**request: object) -> Any:  # noqa: ANN401 - any answer
+            return self._send(operation, request)
 
         return call
 
-    def _sent(self, operation: Callable[..., Any], asked: dict[str, object]) -> Any:  # noqa: ANN401 - any answer
+    def _send(self, operation: Callable[..., Any], request: dict[str, object]) -> Any:  # noqa: ANN401 - any answer
         from botocore.exceptions import ClientError
 
         for attempt in range(1, TRIES + 1):
             try:
-                return operation(**asked)
+                return operation(**request)
             except ClientError as error:
-                if error.response["Error"]["Code"] not in _CODES or attempt == TRIES:
-                    # `aws_error` counts the tries with this value.
+                if error.response["Error"]["Code"] not in _THROTTLING_CODES or attempt == TRIES:
+                    # The error message counts the tries from this value.
                     error.response["ResponseMetadata"]["RetryAttempts"] = attempt - 1
                     raise
                 self._sleep(_FIRST_PAUSE * 2 ** (attempt - 1))
@@ -93,18 +96,18 @@ _CHANGE_SECONDS = 60
 """How long to wait for the answer to a change: it is sent only once, and AWS can take longer than for reading."""
 _TRIES = 4
 _SHORTEST_TRY = 5.0
-"""Seconds for one try where a time limit leaves room for only a few."""
+"""The fewest seconds that one try gets. A short time limit reduces the number of tries instead."""
 
 _VARIABLES: dict[str, tuple[Any, Any, Any, Any]] = {
     "region": ("region", ["AWS_REGION", "AWS_DEFAULT_REGION"], None, None)
 }
 """The environment variables for the region that the AWS CLI reads; botocore alone ignores AWS_REGION."""
 
-_VARIABLES_OF_THE_LAB = {**_VARIABLES, "profile": (None, None, None, None)}
-"""With a given access key, profiles are ignored, also AWS_PROFILE."""
+_LAB_VARIABLES = {**_VARIABLES, "profile": (None, None, None, None)}
+"""The variables for a session with its own access key, as the lab has. Profiles are ignored, even AWS_PROFILE."""
 
 
-def _nobody_to_ask(prompt: Prompt) -> Secret:
+def _refuse_prompt(prompt: Prompt) -> Secret:
     raise Denied("no AWS credentials", f"nobody can be asked for the {prompt}", "use a profile without mfa_serial")
 
 
@@ -123,25 +126,28 @@ class Aws:
         role_folder: Path | None = None,
         tries: int = _TRIES,
         first_answer_seconds: float = SILENCE_SECONDS,
-        ask: Callable[[Prompt], Secret] = _nobody_to_ask,
+        ask: Callable[[Prompt], Secret] = _refuse_prompt,
         explain_refusal: Callable[[], None] = lambda: None,
     ) -> None:
-        """Nothing is read or imported yet. A read request is sent at most `tries` times.
+        """Prepare the session; nothing is read or imported yet.
 
-        An endpoint counts as dead if the first answer takes more than `first_answer_seconds`. With `emulator`, the
-        endpoint of every service must be on this machine, wherever it is configured. The credentials of roles are
-        saved in `role_folder`, by default where the AWS CLI has them. `explain_refusal` is called when no
-        connection can be made; it raises an error if it knows why, which ends the tries.
+        Raises UsageError if the endpoint is not a URL.
 
-        Raises:
-            UsageError: the endpoint is not a URL.
+        Args:
+            emulator: Whether the endpoint of every service must be on this machine, wherever it is configured.
+            role_folder: Where the credentials of assumed roles are cached; by default in the AWS CLI's folder.
+            tries: How often a read is sent at most.
+            first_answer_seconds: How long the first answer may take before the endpoint counts as dead.
+            ask: Prompts the operator for an MFA code.
+            explain_refusal: Called when no connection can be made. If it knows why, it raises an error, which ends the
+                tries.
         """
         self._profile = profile
         self._region = region
         self._endpoint_url = endpoint_url
         self._access_key_id = access_key_id
         self._secret_access_key = secret_access_key
-        self._variables = _VARIABLES if access_key_id is None else _VARIABLES_OF_THE_LAB
+        self._variables = _VARIABLES if access_key_id is None else _LAB_VARIABLES
         self._role_folder = role_folder
         self._tries = tries
         self._silences = Silences(first_answer_seconds)
@@ -150,9 +156,9 @@ class Aws:
         self._sign_in: SignIn | None = None
         self._role: AssumedRole | None = None
         self._local = emulator or (endpoint_url is not None and is_loopback(endpoint_url))
-        self._making = RLock()  # boto3 can create clients in only one thread at a time
+        self._creation_lock = RLock()  # boto3 can create clients in only one thread at a time
         self._clients: dict[tuple[str, str, bool], object] = {}
-        self._counting = Lock()
+        self._count_lock = Lock()
         self.requests = 0
         """Number of requests sent, including pages and retries."""
         self.before_request: Callable[[str], None] = lambda _: None
@@ -160,11 +166,13 @@ class Aws:
 
     @cached_property
     def plane(self) -> ControlPlane:
-        """The cloudhsmv2 service."""
-        return ControlPlane(self._named_region, partial(self._cloudhsm, self._tries), self._changing, self._in_time)
+        """The CloudHSM control plane (cloudhsmv2) of the session's region."""
+        return ControlPlane(
+            self._named_region, partial(self._cloudhsm, self._tries), self._new_change_client, self._read_within_timeout
+        )
 
     def with_profile(self, profile: str | None) -> Aws:
-        """A session with another profile, and with the region and the endpoint of this one."""
+        """Return a session with another profile, and with the region and the endpoint of this one."""
         return Aws(
             profile=profile,
             region=self._named_region() or None,
@@ -177,7 +185,7 @@ class Aws:
         )
 
     def with_role(self, arn: str, external_id: str = "") -> Aws:
-        """The same with a role, which this session assumes at the first request."""
+        """Return a session with the credentials of a role, which is assumed at its first request."""
         from hsmctl.aws.assumed_role import AssumedRole
 
         session = self.with_profile(self._profile)
@@ -195,52 +203,52 @@ class Aws:
         with suppress(HsmctlError), translated("AWS configuration"):
             from hsmctl.aws.sign_in import chain_of
 
-            with self._making:
+            with self._creation_lock:
                 needs_mfa = chain_of(self._session).needs_mfa
             if needs_mfa and self._sign_in:
                 self._sign_in.get_frozen_credentials()
 
     def regions(self) -> list[str]:
-        """The regions of the session's partition with CloudHSM; without those that the account has not enabled."""
-        here = self._named_region()
+        """Return the regions with CloudHSM in the session's partition that the account has enabled."""
+        current_region = self._named_region()
         with translated("AWS configuration"):
-            partition = self._session.get_partition_for_region(here) if here else "aws"
-            known = list(self._boto3.get_available_regions("cloudhsmv2", partition_name=partition))
+            partition = self._session.get_partition_for_region(current_region) if current_region else "aws"
+            sdk_regions = list(self._boto3.get_available_regions("cloudhsmv2", partition_name=partition))
         try:
             with translated("ec2:DescribeRegions"):
-                answer = self.client("ec2", here or known[0]).describe_regions()
+                answer = self.client("ec2", current_region or sdk_regions[0]).describe_regions()
         except HsmctlError:
             # Without this permission the regions that are not enabled fail one by one.
-            return known
+            return sdk_regions
         enabled = {region["RegionName"] for region in answer["Regions"]}
-        return [region for region in known if region in enabled] or known
+        return [region for region in sdk_regions if region in enabled] or sdk_regions
 
     def changing(self) -> CloudHSMV2Client:
-        """A cloudhsmv2 client for changes: it repeats a request only if AWS throttled it."""
-        return self._changing()
+        """Return a cloudhsmv2 client for changes, which repeats a request only if AWS throttled it."""
+        return self._new_change_client()
 
     def changing_client(self, service: str) -> Any:  # noqa: ANN401 - boto3 makes its classes
-        """The same for another AWS service in the session's region."""
-        return self._shared(service, self.plane.region, changes=True)
+        """Return a service's client for changes, which repeats a request only if AWS throttled it."""
+        return self._cached_client(service, self.plane.region, changes=True)
 
     def plane_in(self, region: str, tries: int) -> ControlPlane:
-        """The cloudhsmv2 service of another region."""
+        """Return the CloudHSM control plane of another region, for reading."""
         client = self._connect("cloudhsmv2", region, self._endpoint_url if self._local else None, tries)
-        return ControlPlane(lambda: region, lambda: cast("CloudHSMV2Client", client), self._changing)
+        return ControlPlane(lambda: region, lambda: cast("CloudHSMV2Client", client), self._new_change_client)
 
     def identity(self, account_id: str | None = None) -> StsIdentity:
-        """The caller's identity; if `account_id` is given, the caller must belong to it."""
-        return StsIdentity(self._sts, account_id, self._in_time)
+        """Return the reader of the caller's identity. With `account_id`, the caller must be in that account."""
+        return StsIdentity(self._sts, account_id, self._read_within_timeout)
 
     def client(self, service: str, region: str | None = None) -> Any:  # noqa: ANN401 - boto3 makes its classes
-        """The client that reads from an AWS service, by default in the session's region."""
-        return self._shared(service, region or self.plane.region, changes=False)
+        """Return the client that reads from an AWS service, by default in the session's region."""
+        return self._cached_client(service, region or self.plane.region, changes=False)
 
-    def _shared(self, service: str, region: str, *, changes: bool) -> object:
-        """One client for all who ask; the custom endpoint counts only if it is the lab."""
+    def _cached_client(self, service: str, region: str, *, changes: bool) -> object:
+        """Return the one client for this service, region and use. A custom endpoint applies only if it is a lab."""
         key = (service, region, changes)
         endpoint_url = self._endpoint_url if self._local else None
-        with self._making:
+        with self._creation_lock:
             if key not in self._clients and changes:
                 self._clients[key] = ThrottlingRetry(
                     self._connect(service, region, endpoint_url, 1, patience(_CHANGE_SECONDS))
@@ -250,16 +258,16 @@ class Aws:
             return self._clients[key]
 
     def quick_client(self, service: str) -> BaseClient:
-        """A client that gives up early, for a service without which a command can go on."""
+        """Return a client that gives up early, for a service without which a command can go on."""
         seconds = max(SHORTEST_WAIT, min(_SHORTEST_TRY, (_rest_of_timeout() or _CHANGE_SECONDS) / 8))
         return self._connect(service, self._region, self._endpoint_url if self._local else None, 2, seconds)
 
     def _connect(
         self, service: str, region: str | None, endpoint_url: str | None, tries: int, seconds: float | None = None
     ) -> BaseClient:
-        """A new client. Each try has so many `seconds`; without them, requests wait as the time limit says."""
+        """Create a client. `seconds` limits each try; with None, the command's time limit decides."""
         secret = self._secret_access_key
-        with translated(service), self._making:
+        with translated(service), self._creation_lock:
             client: BaseClient = self._boto3.client(
                 service,
                 region_name=region,
@@ -268,15 +276,15 @@ class Aws:
                 aws_secret_access_key=None if secret is None else secret.reveal(),
                 config=self._config(tries, seconds),
             )
-        client.meta.events.register("before-send.*.*", self._count)
+        client.meta.events.register("before-send.*.*", self._count_request)
         if seconds is None:
             self._silences.watch(client, tries)
         if self._sign_in:
             client.meta.events.register_first("needs-retry.*.*", self._sign_in.after_answer)  # type: ignore[arg-type]
-        return self._checked(service, client)
+        return self._guard_client(service, client)
 
-    def _checked(self, service: str, client: BaseClient) -> BaseClient:
-        """The client, if its endpoint fits the context; it refuses what does not come from AWS."""
+    def _guard_client(self, service: str, client: BaseClient) -> BaseClient:
+        """Check the client's endpoint, add the handlers for failed connections and foreign answers; return it."""
         self._check_endpoint(service, client.meta.endpoint_url)
         client.meta.events.register_first("needs-retry.*.*", self._refuse_bad_tls)
         client.meta.events.register_first("needs-retry.*.*", self._explain_no_connection)
@@ -284,7 +292,7 @@ class Aws:
         return client
 
     def _refuse_bad_tls(self, caught_exception: Exception | None, operation: OperationModel, **_: object) -> None:
-        """Botocore's event `needs-retry`; raises Unreachable for what every retry would find again."""
+        """Handle botocore's event `needs-retry`: raise Unreachable for a TLS failure that would recur."""
         from botocore.exceptions import SSLError
 
         if not isinstance(caught_exception, SSLError):
@@ -294,14 +302,18 @@ class Aws:
             raise error from caught_exception
 
     def _explain_no_connection(self, caught_exception: Exception | None, **_: object) -> None:
-        """Botocore's event `needs-retry`."""
+        """Handle botocore's event `needs-retry`: let `explain_refusal` explain a failed connection."""
         from botocore.exceptions import EndpointConnectionError
 
         if isinstance(caught_exception, EndpointConnectionError):
             self._explain_refusal()
 
     def _credential_client(self, create: Callable[..., BaseClient], service: str, **options: Any) -> BaseClient:  # noqa: ANN401 - botocore's
-        """A client that gets credentials from STS or IAM Identity Center, by the same rules as all others."""
+        """Create a client for STS or IAM Identity Center with the same limits and checks as all others.
+
+        Args:
+            create: botocore's original `create_client`.
+        """
         config = self._config(self._tries, None)
         if own_config := options.get("config"):
             config = config.merge(own_config)
@@ -311,17 +323,20 @@ class Aws:
         if self._local and self._endpoint_url and not is_loopback(client.meta.endpoint_url):
             client = create(service, **options, endpoint_url=self._endpoint_url)
         self._silences.watch(client, self._tries)
-        return self._checked(service, client)
+        return self._guard_client(service, client)
 
-    def _count(self, event_name: str, **_: object) -> None:
+    def _count_request(self, event_name: str, **_: object) -> None:
         """Count one request; returning None lets botocore send it."""
         self.before_request(event_name.split(".")[1])
-        with self._counting:
+        with self._count_lock:
             self.requests += 1
         PROGRESS.debug("AWS request %d, %s", self.requests, event_name.partition(".")[2].replace(".", ":"))
 
     def _check_endpoint(self, service: str, endpoint_url: str) -> None:
-        """Check an address from AWS_ENDPOINT_URL_* or a profile: a lab is on this machine, and nothing else is."""
+        """Raise UsageError if a lab's endpoint is not on this machine, or if AWS's endpoint is.
+
+        The address may have come from AWS_ENDPOINT_URL_* or a profile, which the settings do not check.
+        """
         if self._local and not is_loopback(endpoint_url):
             why = "the context has emulator = true, but the endpoint is not localhost"
             raise UsageError(f"{service} at {endpoint_url}", why, NAME_EMULATOR)
@@ -355,7 +370,7 @@ class Aws:
         return session
 
     def _credential_session(self) -> Session:
-        """A session that only gets credentials; botocore makes the clients for that with its `create_client`."""
+        """Create a session that only fetches credentials, with clients from `_credential_client`."""
         session = self._new_session()
         session.create_client = partial(self._credential_client, session.create_client)  # type: ignore[method-assign]
         return session
@@ -369,13 +384,13 @@ class Aws:
         return with_shared_caches(session)
 
     def _named_region(self) -> str:
-        """The region from the settings, the environment or the profile; empty if none of them has one."""
+        """Return the region from the settings, the environment or the profile; empty if none has one."""
         if self._region is not None:
             return self._region
         with translated("AWS configuration"):
             return self._session.get_config_variable("region") or ""
 
-    def _changing(self) -> CloudHSMV2Client:
+    def _new_change_client(self) -> CloudHSMV2Client:
         return cast("CloudHSMV2Client", ThrottlingRetry(self._cloudhsm(1, patience(_CHANGE_SECONDS))))
 
     def _cloudhsm(self, tries: int, seconds: float | None = None) -> CloudHSMV2Client:
@@ -386,11 +401,10 @@ class Aws:
         endpoint_url = self._endpoint_url if self._local else None
         return cast("STSClient", self._connect("sts", self._region, endpoint_url, self._tries))
 
-    def _in_time(self, read: Callable[[], Answer]) -> Answer:
-        """What a read returns, unless --timeout is over before, for example while a busy machine loads boto3.
+    def _read_within_timeout(self, read: Callable[[], Answer]) -> Answer:
+        """Return the result of `read`, or raise Unreachable if --timeout expires first.
 
-        Raises:
-            Unreachable: it is over.
+        That also covers time outside a request, such as loading boto3 on a busy machine.
         """
         if current_limit().typed is None:
             return read()
@@ -401,14 +415,14 @@ class Aws:
         return within(read, "AWS", clock=SystemClock(), deadline=time.monotonic() + max(SHORTEST_WAIT, seconds_left()))
 
     def _config(self, tries: int, seconds: float | None) -> Config:
-        """Short time-outs and limited retries; with a custom endpoint no option that would change its address."""
+        """Return short timeouts and limited retries, without options that would change a custom endpoint."""
         from botocore.config import Config
 
         if seconds is None:
             seconds = SILENCE_SECONDS
-            if left := _rest_of_timeout():
-                tries = min(tries, max(1, int(left // _SHORTEST_TRY)))
-                seconds = min(seconds, left)
+            if timeout_left := _rest_of_timeout():
+                tries = min(tries, max(1, int(timeout_left // _SHORTEST_TRY)))
+                seconds = min(seconds, timeout_left)
         config = Config(
             connect_timeout=min(_CONNECT_SECONDS, seconds),
             read_timeout=seconds,
@@ -422,14 +436,14 @@ class Aws:
 
 
 def _rest_of_timeout() -> float | None:
-    """What is left of --timeout, at least a second; None without the option."""
+    """Return the seconds left of --timeout, at least one; None without the option."""
     if current_limit().typed is None:
         return None
     return max(SHORTEST_WAIT, seconds_left())
 
 
 def _shorten_log() -> None:
-    """Leave out the tracebacks that botocore logs when a login has expired, except with -v: the error says the same."""
+    """Suppress botocore's tracebacks about an expired login, except with -v. The error says the same."""
     import logging
 
     for name in ("botocore.credentials", "botocore.tokens"):
@@ -444,17 +458,21 @@ class StsIdentity:
     def __init__(
         self, client: Callable[[], STSClient], account_id: str | None, in_time: Callable[[Callable[[], Any]], Any]
     ) -> None:
-        """`in_time` runs a read within the time limit."""
+        """Prepare the check.
+
+        Args:
+            account_id: The account that the caller must belong to; None for any.
+            in_time: Runs a read within the command's time limit.
+        """
         self._new_client = client
         self._account_id = account_id
         self._in_time = in_time
 
     def caller(self) -> Caller:
-        """The caller.
+        """Ask STS for the caller.
 
-        Raises:
-            Denied: AWS refuses the credentials, or they belong to another account than the context.
-            Unreachable: AWS did not answer.
+        Raises Denied if AWS refuses the credentials or they belong to another account than the context's, and
+        Unreachable if AWS does not answer.
         """
         answer = self._in_time(self._ask)
         caller = Caller(account=answer["Account"], arn=answer["Arn"])

@@ -1,7 +1,8 @@
-"""Gets credentials as the AWS CLI does, and gets them again when they have expired or were renewed.
+"""Gets AWS credentials as the AWS CLI does, and reloads them when they have expired or were renewed.
 
-botocore alone loads credentials once. It would ask for an MFA code in every command and never a second time in a long
-one, and it would not notice a renewed ~/.aws/credentials.
+`session.py` installs `SignIn` as botocore's credential provider. botocore alone loads credentials once: it would prompt
+for an MFA code in every command but never a second time in a long one, and it would not notice a renewed
+~/.aws/credentials.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, deadline_for_answer, ti
 
 T = TypeVar("T")
 _FROM_FILES = ("shared-credentials-file", "config-file")
+"""botocore's names for the origins of credentials that are plain files, and cheap to read again."""
 _CORRECT_PROFILE = "correct the profile in ~/.aws/config"
 _UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, ValueError)
 """What botocore raises for wrong files, programs and values of a profile."""
@@ -39,7 +41,13 @@ class SignIn(Credentials):
     """The credentials of all clients of one session. Nothing is loaded before the first request."""
 
     def __init__(self, new_session: Callable[[], Session], ask: Callable[[Prompt], Secret], roles: RoleCache) -> None:
-        """`new_session` makes a session that reads AWS's files anew."""
+        """Prepare the credentials.
+
+        Args:
+            new_session: Creates a botocore session, which reads AWS's files anew.
+            ask: Prompts the operator for an MFA code.
+            roles: The cache for the credentials of assumed roles.
+        """
         super().__init__("", "")
         self._new_session = new_session
         self._ask = ask
@@ -59,10 +67,9 @@ class SignIn(Credentials):
         return self
 
     def get_frozen_credentials(self) -> ReadOnlyCredentials:
-        """The credentials for one request.
+        """Return the credentials for one request.
 
-        Raises:
-            HsmctlError: there are none; threads that waited for the same attempt get the same error.
+        Raises an HsmctlError if there are none. Threads that waited for the same attempt get the same error.
         """
         began = time.monotonic()
         with self._lock:
@@ -79,9 +86,10 @@ class SignIn(Credentials):
             return credentials
 
     def after_answer(self, response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> int | None:
-        """Botocore's event `needs-retry`: if AWS refused the credentials and there are newer ones, repeat the request.
+        """Handle botocore's event `needs-retry`: repeat a refused request if there are newer credentials.
 
-        That is safe for changes too, because AWS has not accepted the request. Returns the seconds to wait.
+        That is safe for changes too, because AWS has not accepted the request. Returns the seconds to wait before the
+        retry, or None for no retry.
         """
         if response is None:
             return None
@@ -92,7 +100,7 @@ class SignIn(Credentials):
             return None
         with self._lock:
             answer[FIX] = self._chain.after_refusal(self.method)
-            # A region that is not enabled knows no key either; that must not run a credential_process each time.
+            # A region that is not enabled also rejects the key; that must not rerun a credential_process.
             if attempts > 1 or not (may_have_expired or self.method in _FROM_FILES):
                 return None
             refused_key = self._sent.access_key
@@ -119,7 +127,10 @@ class SignIn(Credentials):
                 raise
 
     def _in_time(self, get: Callable[[], T]) -> T:
-        """What `get` returns. botocore waits for a credential_process for ever, and that may wait for a person."""
+        """Run `get` on another thread, and give up after a long silence.
+
+        botocore would wait for ever for a credential_process, which may itself be waiting for a person.
+        """
 
         def get_or_explain(_: str) -> T:
             with self._explained():
@@ -135,6 +146,7 @@ class SignIn(Credentials):
             raise timed_out(what, silence=LONG_SILENCE_SECONDS, fix="run the profile's credential_process by hand")
 
     def _with_mfa(self, loaded: Credentials) -> ReadOnlyCredentials:
+        """Return the credentials of a role with MFA. botocore cannot refresh them, so they are reloaded."""
         with self._explained():
             try:
                 return loaded.get_frozen_credentials()
@@ -156,7 +168,7 @@ class SignIn(Credentials):
         return credentials
 
     def _mfa_code(self, question: str) -> str:
-        """The code for botocore's question, which names the device."""
+        """Prompt for an MFA code. `question` is botocore's own prompt, which names the device."""
         device = question.removeprefix("Enter MFA code for ").removesuffix(": ")
         code = MFA_CODES.code(device, self._ask)
         self._typed_for = device
@@ -178,7 +190,7 @@ class SignIn(Credentials):
                 raise Denied("no AWS credentials", *self._problem(error)) from error
 
     def _refusal(self, error: boto.ClientError) -> HsmctlError:
-        """Why STS or IAM Identity Center gave no credentials."""
+        """Return the error for a refusal by STS or IAM Identity Center."""
         code = error.response["Error"]["Code"]
         why = error.response["Error"].get("Message", code).rstrip(". ")
         if code == "ForbiddenException":
@@ -195,7 +207,7 @@ class SignIn(Credentials):
         return refusal("sts:AssumeRole", error, self._chain.renewal)
 
     def _problem(self, error: Exception) -> tuple[str, str]:
-        """Why the credentials of a profile cannot be loaded, and what to do."""
+        """Return why a profile's credentials cannot be loaded, and the fix."""
         match error:
             case OSError():
                 return f"the profile names {error.filename}: {error.strerror}", _CORRECT_PROFILE
@@ -210,5 +222,5 @@ class SignIn(Credentials):
 
 
 def chain_of(session: Session) -> ProfileChain:
-    """The profiles that a session signs in with."""
+    """Return the chain of profiles with which a session signs in."""
     return ProfileChain.of(session.get_config_variable("profile") or "default", session.full_config["profiles"])

@@ -1,4 +1,9 @@
-"""Decides how long a request waits for AWS, and when an endpoint counts as dead. The methods are botocore's events."""
+"""Decides how long a read waits for AWS, and when an endpoint counts as dead.
+
+A *silence* is the time that all tries of one request may pass without any answer. When it is over, the request fails
+with TimedOut, and for a short while so do further requests to that endpoint. `session.py` attaches this to its clients
+through botocore's events; `context` here is botocore's dictionary for one request.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +20,17 @@ if TYPE_CHECKING:
     from botocore.model import OperationModel
 
 _FIRST_TRY = 10.0
-"""Seconds after which a read is sent again on a new connection, because firewalls drop idle ones without a word."""
+"""The seconds after which a read is sent again on a new connection, because firewalls silently drop idle ones."""
 SHORTEST_WAIT = 1.0
 """Seconds that AWS always has to answer."""
 _SHARE_OF_LIMIT = 0.8
 """The part of --timeout in which AWS must answer; the rest is for starting and printing."""
 _GIVE_UP_AT = "hsmctl:give-up-at"
-"""The key in the context of a request for its silence, and the monotonic time at which that is over."""
+"""The key in a request's context for two values: its allowed silence, and the monotonic time at which that ends."""
 
 
 class Silences:
-    """The silences of the endpoints of one session."""
+    """Enforces the allowed silence for the clients of one session, and remembers dead endpoints."""
 
     def __init__(self, first_answer_seconds: float) -> None:
         """`first_answer_seconds` is the silence that is allowed before any endpoint has answered."""
@@ -49,13 +54,14 @@ class Silences:
         client.meta.events.register_first("needs-retry.*.*", after_try)
 
     def _refuse_if_dead(self, endpoint: tuple[str, str]) -> None:
-        """Spare a command with many requests a whole silence for each."""
+        """Raise the endpoint's recent timeout again, so that not every request waits for its own."""
         if endpoint in self._dead:
             until, error = self._dead[endpoint]
             if time.monotonic() < until:
                 raise error
 
     def _set_timeout(self, context: dict[str, Any], *, may_repeat: bool) -> None:
+        """Set the read timeout of the next try: short for the first, the rest of the silence later."""
         now = time.monotonic()
         if _GIVE_UP_AT in context:
             _, give_up_at = context[_GIVE_UP_AT]
@@ -76,16 +82,12 @@ class Silences:
     def _after_try(
         self, endpoint: tuple[str, str], context: dict[str, Any], failure: Exception | None, operation: OperationModel
     ) -> None:
-        """End the tries if the silence is over.
-
-        Raises:
-            TimedOut: it is over.
-        """
+        """Note an answer, or raise TimedOut to end the retries if the allowed silence is over."""
         from botocore.exceptions import ReadTimeoutError
 
         if failure is None:
             self._has_answered = True
-            context.pop(_GIVE_UP_AT, None)  # a try after throttling has a silence of its own
+            context.pop(_GIVE_UP_AT, None)  # a retry after throttling gets the whole silence again
         if not isinstance(failure, ReadTimeoutError) or _GIVE_UP_AT not in context:
             return
         silence, give_up_at = context[_GIVE_UP_AT]

@@ -1,4 +1,8 @@
-"""Findings of `posture check` and `key lint` that the configuration accepts."""
+"""Matches the waivers of the configuration against the findings of `posture check` and `key lint`.
+
+A waiver accepts the findings of one audit rule until a date, for a stated reason. Its `about` narrows it to certain
+keys, users or clusters. The ids of the rules for keys begin with `KY`.
+"""
 
 from __future__ import annotations
 
@@ -13,38 +17,42 @@ class Waiver:
     """A finding of an audit that is accepted until a date."""
 
     rule: str
-    """The id of a rule, with `*` and `?`."""
+    """The id of a rule, which may contain the wildcards `*` and `?`."""
     reason: str
     until: date
     about: str = "*"
-    """What it covers: a cluster's name; or its id, a key's label, a user, role or address, with `*` and `?`."""
+    """What the waiver covers: a cluster's name, or a pattern with `*` and `?` for a cluster's id, a key's label, a
+    user, a role or an address."""
 
     @property
     def is_for_keys(self) -> bool:
-        """Return whether it names only rules for keys."""
+        """Whether the waiver applies only to rules for keys."""
         return self.rule.upper().startswith("KY")
 
     @property
     def terms(self) -> str:
-        """Return why the finding is accepted, and until when."""
+        """The reason and the end date, as text."""
         return f"{self.reason}, until {self.until:%Y-%m-%d}"
 
     @property
     def unmatched_warning(self) -> str:
-        """Return what is said if its `about` matches nothing."""
+        """The warning to show if `about` matches nothing."""
         no_effect = f"the waiver of {self.rule} has no effect: {self.about} matches no finding"
         if self.is_for_keys:
             return f"{no_effect} of this check; to cover all keys of a cluster, set about to its id"
         return f"{no_effect} or cluster of this check"
 
     def is_for(self, rule_id: str) -> bool:
-        """Return whether it names this rule."""
+        """Return whether the waiver applies to this rule."""
         return fnmatchcase(rule_id, self.rule)
 
     def covers(self, names: Iterable[str], places: Collection[str] = ()) -> bool:
-        """Return whether it is about something that has one of these names, or about a whole cluster, token or account.
+        """Return whether `about` matches a finding.
 
-        A pattern that was written for keys may match the id of a place by chance, so there it counts only in full.
+        Args:
+            names: The names of what the finding is about, such as a key's label or a user.
+            places: The ids of the cluster, token or account in which it was found. A waiver for keys must name one
+                exactly, because a pattern that was written for labels may match an id by chance.
         """
         if self.about == "*" or self.about in places:
             return True
@@ -53,10 +61,11 @@ class Waiver:
         return any(fnmatchcase(name, self.about) for name in names if name)
 
     def for_cluster(self, cluster_id: str, name: str, subjects: Iterable[str]) -> Waiver:
-        """Return it with the id if it names this cluster, and none of the `subjects`, such as its keys or users.
+        """Return the waiver with the cluster's id in `about`, if `about` is that cluster's name.
 
-        Neither a pattern nor a waiver for keys names a cluster: once the keys that it was written for are gone, it
-        would accept every finding.
+        It stays unchanged if `about` also matches one of `subjects`, the names of the cluster's keys or users. A
+        pattern or a waiver for keys is never taken to mean a cluster: once the keys that it was written for are gone,
+        it would accept every finding.
         """
         if self.about == name and not self.is_for_keys and not self.covers(subjects):
             return replace(self, about=cluster_id)
@@ -66,7 +75,10 @@ class Waiver:
 def longest_waiver(
     waivers: Iterable[Waiver], rule_id: str, names: Collection[str], places: Collection[str]
 ) -> Waiver | None:
-    """Return the waiver that ends last among those that cover a finding, as in `covers`; it may have expired."""
+    """Return the waiver that ends last among those that cover a finding. It may have expired.
+
+    `names` and `places` describe the finding as in `Waiver.covers`.
+    """
     covering = (waiver for waiver in waivers if waiver.is_for(rule_id) and waiver.covers(names, places))
     return max(covering, key=lambda waiver: waiver.until, default=None)
 

@@ -1,1 +1,1 @@
-"""What token asks of the outside world."""
+"""The input and output for tokens: channels to the agent, its requests, and the record of refused PINs."""

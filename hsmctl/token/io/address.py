@@ -1,4 +1,8 @@
-"""Token addresses: a PKCS#11 module, a module on a client host, or a lab HSM."""
+"""Parses the address string that says where a token is, and so how to open a channel to it.
+
+A token is reached through a PKCS#11 library (*module*) on this machine, through one on a client host, or over TLS if it
+is an HSM (*node*) of the lab, hsmctl's local emulation of CloudHSM.
+"""
 
 from __future__ import annotations
 
@@ -58,32 +62,32 @@ def parse_address(address: str) -> TokenAddress:
             host, _, port = rest.rpartition(":")
             return NodeAddress(host.strip("[]"), int(port))
         if scheme == "module":
-            return _module(rest)
+            return _parse_module(rest)
         if scheme == "ssh":
             host, path = rest.split(":", 1)
-            return RemoteAddress(unquote(host), _module(path))
+            return RemoteAddress(unquote(host), _parse_module(path))
     except (KeyError, ValueError) as error:
         raise UsageError(f"invalid token address: {address}", f"cannot read {error}", _HINT) from error
     raise UsageError(f"invalid token address: {address}", "it must begin with module:, ssh: or tls:", _HINT)
 
 
 def with_variable(address: TokenAddress, name: str, value: str) -> TokenAddress:
-    """The address with one more environment variable for its library."""
+    """Return the address with one more environment variable for its library; a lab HSM's is unchanged."""
     if isinstance(address, RemoteAddress):
-        return replace(address, module=_module_with(address.module, name, value))
+        return replace(address, module=_add_variable(address.module, name, value))
     if isinstance(address, ModuleAddress):
-        return _module_with(address, name, value)
+        return _add_variable(address, name, value)
     return address
 
 
-def _module_with(module: ModuleAddress, name: str, value: str) -> ModuleAddress:
+def _add_variable(module: ModuleAddress, name: str, value: str) -> ModuleAddress:
     return replace(module, environment={**module.environment, name: value})
 
 
 _HINT = "module:/usr/lib/softhsm/libsofthsm2.so?token=LABEL"
 
 
-def _module(text: str) -> ModuleAddress:
+def _parse_module(text: str) -> ModuleAddress:
     path, _, query = text.partition("?")
     token: dict[str, str | int] = {}
     environment: dict[str, str] = {}

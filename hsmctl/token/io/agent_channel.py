@@ -1,6 +1,8 @@
-"""The byte channel to a token's agent: a child process for a module, two TLS layers for a lab HSM.
+"""Opens the byte channel to an agent, the separate program that makes the PKCS#11 calls for one token.
 
-A deadline is a point on `time.monotonic`, checked again before every wait.
+For a library on this machine, the agent is started as a child process, so that a library which crashes or hangs cannot
+take hsmctl with it. An HSM of the lab, hsmctl's local emulation of CloudHSM, answers the same requests over two nested
+TLS layers. Every deadline is a `time.monotonic` value, and is checked again before each wait.
 """
 
 from __future__ import annotations
@@ -61,14 +63,16 @@ class Channel(Protocol):
 def open_node(address: NodeAddress, authority: Path | None, deadline: float) -> Channel:
     """Open a channel to a lab HSM whose certificate was issued by the cluster's CA.
 
-    Raises:
-        UsageError: There is no CA certificate.
-        OSError: The HSM did not answer in time, or its certificate is not trusted.
+    Raises UsageError if there is no CA certificate, and OSError if the HSM does not answer in time or its certificate
+    is not trusted.
+
+    Args:
+        authority: The file with the certificate of the cluster's CA.
     """
     try:
         if authority is None:
             raise FileNotFoundError("no file is configured")
-        outer, inner = _contexts(authority, authority.stat().st_mtime_ns)
+        outer, inner = _tls_contexts(authority, authority.stat().st_mtime_ns)
     except OSError as error:
         what = f"no CA certificate of the cluster: {authority}" if authority else "no CA certificate of the cluster"
         raise UsageError(what, reason(error), Command("config show", cluster=None)) from error
@@ -76,11 +80,14 @@ def open_node(address: NodeAddress, authority: Path | None, deadline: float) -> 
 
 
 @lru_cache(maxsize=8)
-def _contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """Build the TLS contexts. The outer certificate is signed by AWS; the inner one proves the HSM's identity.
+def _tls_contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """Build the outer and the inner TLS context. Only the inner certificate proves the HSM's identity.
 
-    Raises:
-        OSError: The file holds no certificate, or cannot be read.
+    The outer one is signed by AWS, and is not verified. Raises OSError if the file cannot be read or holds no
+    certificate.
+
+    Args:
+        _written: The file's modification time, so that the cache notices a new file.
     """
     inner = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     inner.check_hostname = False
@@ -92,7 +99,7 @@ def _contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.SSLCo
 
 
 def _lab_source_address(host: str) -> str:
-    """Return the lab's own source address, which faults that cut clients off still allow; empty outside the lab."""
+    """Return the source address that the lab's injected network faults never block; else empty."""
     first, second, *_ = f"{host}..".split(".")
     if first == "127" and second:
         return f"127.{second}.0.1"
@@ -100,23 +107,28 @@ def _lab_source_address(host: str) -> str:
 
 
 AGENT = (sys.executable, "-P", "-m", "hsmctl.agent")
-"""The agent's command. -P, so that a folder named hsmctl in the current directory is not run and given a PIN."""
+"""The agent's command. With -P, a folder named hsmctl in the current directory is not run and given a PIN."""
 _LAB_AGENT = (sys.executable, "-P", "-m", "hsmctl.lab.client.library")
 
 
 def open_module(
     address: ModuleAddress, locks: Path, deadline: float, command: tuple[str, ...] = AGENT, grace: float = 2.0
 ) -> Channel:
-    """Open a channel to a new child process that holds the module."""
+    """Start an agent that loads the PKCS#11 library, and return the channel to it.
+
+    Args:
+        locks: The folder for the lock files of agents, one for each library and configuration.
+        grace: The seconds between SIGTERM and SIGKILL when the channel is closed.
+    """
     environment = {**os.environ, **address.environment, PARAMETERS: address.parameters}
     if _is_lab_placeholder(address.path):
         return _Child((*_LAB_AGENT, address.path), environment, deadline, grace)
-    lock = private_folder(locks) / f"{_digest(address.path, environment)}.lock"
+    lock = private_folder(locks) / f"{_lock_name(address.path, environment)}.lock"
     return _Child((*command, address.path, str(lock)), environment, deadline, grace)
 
 
 def _is_lab_placeholder(path: str) -> bool:
-    """Say whether the file is a lab's library, which cannot be loaded because the lab compiles nothing."""
+    """Return whether the file is the lab's stand-in for a library, which cannot really be loaded."""
     try:
         with Path(path).open("rb") as library:
             return library.read(len(LAB_PLACEHOLDER)) == LAB_PLACEHOLDER.encode()
@@ -124,20 +136,20 @@ def _is_lab_placeholder(path: str) -> bool:
         return False
 
 
-def _digest(path: str, environment: Mapping[str, str]) -> str:
+def _lock_name(path: str, environment: Mapping[str, str]) -> str:
     """Return the lock's name, one for each module and configuration. SoftHSM's configuration is SOFTHSM2_CONF."""
     configuration = environment.get("SOFTHSM2_CONF", "")
-    both = os.path.realpath(path), configuration and os.path.realpath(configuration)
-    return hashlib.sha256("\0".join(both).encode()).hexdigest()[:32]
+    real_paths = os.path.realpath(path), configuration and os.path.realpath(configuration)
+    return hashlib.sha256("\0".join(real_paths).encode()).hexdigest()[:32]
 
 
 @atexit.register
-def _reap_left() -> None:
+def _reap_remaining() -> None:
     """End the agents that are still running when the interpreter exits."""
-    left = tuple(_RUNNING)
-    for child in left:
+    children = tuple(_RUNNING)
+    for child in children:
         child.end()
-    for child in left:
+    for child in children:
         child.reap()
 
 
@@ -147,19 +159,19 @@ class _Child:
     def __init__(self, command: tuple[str, ...], environment: Mapping[str, str], deadline: float, grace: float) -> None:
         self._deadline = deadline
         self._grace = grace
-        self._complaints = tempfile.TemporaryFile()  # noqa: SIM115 (close() closes it)
-        self._socket, theirs = socket.socketpair()
-        with theirs:
+        self._stderr_file = tempfile.TemporaryFile()  # noqa: SIM115 (close() closes it)
+        self._socket, child_socket = socket.socketpair()
+        with child_socket:
             self._process = subprocess.Popen(  # noqa: S603 (the operator names the module)
                 command,
-                stdin=theirs.fileno(),
-                stdout=theirs.fileno(),
-                stderr=self._complaints,
+                stdin=child_socket.fileno(),
+                stdout=child_socket.fileno(),
+                stderr=self._stderr_file,
                 env=environment,
                 process_group=0,
             )
         self._open = True
-        self._reported = 0
+        self._reported_size = 0
         _RUNNING.add(self)
 
     def read_exactly(self, count: int) -> bytes:
@@ -187,16 +199,16 @@ class _Child:
 
     def error_output(self) -> str:
         """Return the end of what the process wrote to standard error since the last call."""
-        before = self._reported
-        self._reported = os.fstat(self._complaints.fileno()).st_size
-        return self._written_since(before)
+        offset = self._reported_size
+        self._reported_size = os.fstat(self._stderr_file.fileno()).st_size
+        return self._written_since(offset)
 
     def close(self) -> None:
         """Close the channel and reap the process in the background: its current call may take long or never return."""
         if self._open:
             self._open = False
             self._socket.close()
-            self._complaints.close()
+            self._stderr_file.close()
             threading.Thread(target=self.reap, name=f"reap {self._process.pid}").start()
 
     def reap(self) -> None:
@@ -221,18 +233,21 @@ class _Child:
 
     def _set_timeout(self) -> None:
         """Limit the next wait to the deadline."""
-        left = self._deadline - time.monotonic()
-        if left <= 0:
+        seconds_left = self._deadline - time.monotonic()
+        if seconds_left <= 0:
             raise TimeoutError("timed out")
-        self._socket.settimeout(left)
+        self._socket.settimeout(seconds_left)
 
     def _last_error_line(self) -> str:
         """Return the last line that the process wrote to standard error."""
         return self._written_since(0).rpartition("\n")[2]
 
     def _written_since(self, offset: int) -> str:
-        file = self._complaints.fileno()
-        most = 64 * 1024
+        """Return the process's standard error from `offset` on, at most the last 64 KiB."""
+        descriptor = self._stderr_file.fileno()
+        most_bytes = 64 * 1024
         return (
-            os.pread(file, most, max(offset, os.fstat(file).st_size - most)).decode(errors="backslashreplace").strip()
+            os.pread(descriptor, most_bytes, max(offset, os.fstat(descriptor).st_size - most_bytes))
+            .decode(errors="backslashreplace")
+            .strip()
         )
