@@ -41,6 +41,7 @@ from hsmctl.token.login import Login
 if TYPE_CHECKING:  # it loads paramiko
     from hsmctl.host.io.cli_session import CliSession
 
+_STILL_DIFFERENT = "still_different"
 _HOLD_REASON = "HSMs disagree about a key"
 
 
@@ -107,7 +108,7 @@ class KeyRepair(Service):
             action: replace(runner, uses=crypto_user_uses, secrets=self._secrets) for action, runner in runners.items()
         }
         preconditions = self.use(ChangePreconditions)
-        return Playbook(runners, preconditions.readers, preconditions.looking)
+        return Playbook(runners, preconditions.readers, preconditions.looking, check_result=_report_differences)
 
     def plan_attribute(
         self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str, *, owner: str | None = None
@@ -243,7 +244,7 @@ class KeyRepair(Service):
         return {}
 
     def _verify_repair(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Check that all HSMs have the same values for the key."""
+        """Compare the key on all HSMs. The result names the attributes and users about which they still disagree."""
         inputs = _KeyInputs.of(step.inputs)
         yield "comparing the HSMs"
         with self._session(inputs) as session:
@@ -251,11 +252,7 @@ class KeyRepair(Service):
         for key in keys:
             disagreements = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
             if disagreements:
-                raise Partial(
-                    _key_title(key),
-                    f"HSMs still disagree: {', '.join(disagreements)}",
-                    Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
-                )
+                return {"key": inputs.reference, _STILL_DIFFERENT: ", ".join(disagreements)}
         return {
             "key": inputs.reference,
             "release": Command("sync hold release", cluster=inputs.cluster_id, options={"--reason": Blank("TEXT")}),
@@ -320,6 +317,16 @@ class KeyRepair(Service):
             steps=tuple(steps),
             preconditions=self.use(ChangePreconditions).preconditions(access, ChangeEffects()),
             noun="sync",
+        )
+
+
+def _report_differences(plan: Plan, results: StepResults) -> None:
+    """Raise Partial if the key still differs. The operation has ended by then, so that the next repair can start."""
+    if _STILL_DIFFERENT in results:
+        raise Partial(
+            plan.title,
+            f"HSMs still disagree: {results[_STILL_DIFFERENT]}",
+            Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
         )
 
 

@@ -57,6 +57,12 @@ def test_what_is_mended_halfway_is_said(tmp_path: Path) -> None:
     assert (ran.code, "HSMs still disagree: wrap" in ran.err) == (ExitCode.PARTIAL, True)
 
 
+def test_a_key_that_differs_in_two_ways_is_repaired_by_two_commands(tmp_path: Path) -> None:
+    two_differences = world()
+    repair(two_differences, tmp_path, "kek", "--share", "app_cu")
+    assert repair(two_differences, tmp_path, "kek", "--set", "wrap=true").code == ExitCode.OK
+
+
 @pytest.mark.parametrize(
     ("key", "words", "code", "says"),
     [
