@@ -141,12 +141,12 @@ class Quorums(AdminPlans):
         state = self.state(cluster, access.host)
         check_value(state.admins, state.values, service, value)
         new_text = _approvals_text(approvals(value))
-        says = f"set the {service} quorum to {new_text} (currently {_approvals_text(state.values[service])})"
+        title = f"set the quorum of the service '{service}' to {new_text}"
+        says = f"{title} (currently {_approvals_text(state.values[service])})"
         step = access.step(
             AccessAction.SET_QUORUM, says, Effect.CHANGE, QuorumValueInputs(service=service, value=value)
         )
         effects = ChangeEffects(service=QuorumTopic.QUORUM)
-        title = f"quorum {service} = {new_text}"
         return self._plan(
             cluster, access, title, (step,), effects, _single_admin_warnings(state.values, service, value)
         )

@@ -98,7 +98,10 @@ def clipped(line: str) -> str:
 
 def user_names(users: Sequence[str]) -> str:
     """Return the names of the users that read the keys; a token outside a cluster has one user without a name."""
-    return " and ".join(user or "the token's user" for user in users) or "nobody"
+    names = [user or "the token's user" for user in users]
+    if len(names) > 1:
+        return f"{', '.join(names[:-1])} and {names[-1]}"
+    return names[0] if names else "nobody"
 
 
 def printable(text: str) -> str:

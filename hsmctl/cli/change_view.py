@@ -275,13 +275,15 @@ def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterato
 
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
     yield f"{Mark.REPORTED.glyph} Done: {change.title}"
-    for name, value in change.found.items():
+    results = dict(change.found)
+    next_command = results.pop("next", "") or change.next  # a step knows better than the default for the plan's noun
+    for name, value in results.items():
         is_in_title = name == "cluster_id" and value in change.title
         if value and not is_in_title and name not in _FOR_LATER_STEPS:
             words = [word for word in name.split("_") if not word.isdecimal()]
             yield f"  {' '.join(words)}  {value}"
-    if change.next:
-        yield from advice_lines("next: ", change.next)
+    if next_command:
+        yield from advice_lines("next: ", next_command)
 
 
 def _new_names(change: CompletedChange) -> list[str]:

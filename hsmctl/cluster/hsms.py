@@ -261,7 +261,7 @@ class Hsms(Service):
         if leaving and len(leaving) == total and has_keys_on_hsms(cluster):
             warnings += (
                 "without HSMs no client can use the keys; "
-                + Command("cluster scale", cluster=SAME_CLUSTER)
+                + Command("cluster scale", cluster=SAME_CLUSTER, options={"--to": str(total)})
                 + " restores them from the backup",
                 "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",
             )
