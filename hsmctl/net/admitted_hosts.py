@@ -1,4 +1,8 @@
-"""The EC2 instances that the network lets reach a cluster's HSMs."""
+"""Lists the EC2 instances that the network configuration allows to reach a cluster's HSMs.
+
+hsmctl suggests these instances as client hosts. They are derived from the cluster's exposure, the result of `net
+exposure`: the network interfaces and address ranges (sources) that can reach the HSMs.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ from hsmctl.net.rules.exposure import AccessSource, AccessSourceKind, Exposure, 
 from hsmctl.net.rules.json_row import row_of
 
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
-"""Whoever may tag an instance chooses its name, and the name is given to ssh."""
+"""The Name tags that are safe to pass to ssh. Anyone who may tag an instance chooses its name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,8 +34,9 @@ class AdmittedHost:
     interface_id: str
     address: str
     name: str = ""
-    """Its Name tag."""
+    """The instance's Name tag; empty if it has none or it could not be read."""
     login_obstacle: str = ""
+    """Why hsmctl cannot run commands there, such as "Windows" or "stopped"; empty if no reason is known."""
     admitted_as: str = ""
     """The address range or interface that the HSMs' security group allows."""
 
@@ -42,13 +47,14 @@ class AdmittedHost:
 
 
 class AdmittedHosts(Service):
-    """Finds them as `net exposure` does."""
+    """Finds the instances that can reach a cluster's HSMs, with the analysis of `net exposure`."""
 
     def find(self, cluster: Cluster) -> tuple[list[AdmittedHost], list[str]]:
-        """Return the instances, members of the admitted groups first, and what could not be read.
+        """Return the instances that can reach the HSMs, and a message for each read that failed.
 
-        Raises:
-            HsmctlError: the credentials are not accepted.
+        Members of the security groups that the HSMs allow come first.
+
+        Raises HsmctlError if the credentials are not accepted.
         """
         ends = Endpoints(cluster=without_absent_hsms(cluster), clients=())
         collection = self.use(NetCollector).collect_exposure(ends)
@@ -59,17 +65,24 @@ class AdmittedHosts(Service):
     def behind(
         self, cluster: Cluster, exposure: Exposure, collection: Collection, registered: Registered
     ) -> tuple[list[AdmittedHost], list[str]]:
-        """Return the unregistered instances behind the sources of an exposure, and what could not be read."""
+        """Return the unregistered instances among an exposure's sources, and a message for each failed read.
+
+        Args:
+            collection: The network snapshot from which `exposure` was computed.
+            registered: The known clients and the HSMs, whose interfaces are left out.
+        """
         sources = [access.source for access in exposure.opened]
-        unread = [f"{hole.action}: {hole.why}" for hole in collection.holes]
-        known = collection.snapshot.interfaces or {}
-        interfaces = [(source, known[source.name]) for source in sources if source.name in known]
-        interfaces += self._in_ranges(cluster.region, sources, unread)
+        read_failures = [f"{hole.action}: {hole.why}" for hole in collection.holes]
+        interfaces_by_id = collection.snapshot.interfaces or {}
+        interfaces = [(source, interfaces_by_id[source.name]) for source in sources if source.name in interfaces_by_id]
+        interfaces += self._find_interfaces_in_ranges(cluster.region, sources, read_failures)
         by_instance: dict[str, tuple[AccessSource, Interface]] = {}
         for source, interface in interfaces:
             if interface.instance_id and interface.addresses and not registered.has(interface):
                 by_instance.setdefault(interface.instance_id, (source, interface))
-        details_by_id = self._details(cluster.region, tuple(by_instance), unread) if by_instance else {}
+        details_by_id = (
+            self._read_instance_details(cluster.region, tuple(by_instance), read_failures) if by_instance else {}
+        )
         hosts = []
         for instance_id, (source, interface) in by_instance.items():
             details = details_by_id.get(instance_id, InstanceDetails())
@@ -82,12 +95,12 @@ class AdmittedHosts(Service):
                 login_obstacle=details.login_obstacle,
             )
             hosts.append(host)
-        return hosts, list(dict.fromkeys(unread))
+        return hosts, list(dict.fromkeys(read_failures))
 
-    def _in_ranges(
-        self, region: str, sources: Iterable[AccessSource], unread: list[str]
+    def _find_interfaces_in_ranges(
+        self, region: str, sources: Iterable[AccessSource], read_failures: list[str]
     ) -> Iterator[tuple[AccessSource, Interface]]:
-        """Yield the interfaces whose addresses are admitted, each after its range."""
+        """Yield each allowed address range with each interface in it; append a failed read to `read_failures`."""
         ranges = [source for source in sources if source.kind is AccessSourceKind.RANGE and source.place]
         if not ranges:
             return
@@ -95,7 +108,7 @@ class AdmittedHosts(Service):
         query = NetworkQuery(kind=NetworkKind.INTERFACES, region=region, select_by=SelectBy.BY_SUBNET, values=subnets)
         answer = self.use(AwsNetwork).read(query)
         if isinstance(answer, NetworkFailure):
-            unread.append(f"{answer.action}: {answer.why}")
+            read_failures.append(f"{answer.action}: {answer.why}")
             return
         for row in answer.rows:
             interface = Interface.read(row_of(row, "NetworkInterfaces"))
@@ -103,9 +116,12 @@ class AdmittedHosts(Service):
                 if source.place == interface.subnet_id and interface.address_in(Cidr.parse(source.name)):
                     yield source, interface
 
-    def _details(self, region: str, instance_ids: Sequence[str], unread: list[str]) -> dict[str, InstanceDetails]:
+    def _read_instance_details(
+        self, region: str, instance_ids: Sequence[str], read_failures: list[str]
+    ) -> dict[str, InstanceDetails]:
+        """Return the details of the instances by id; append a failed read to `read_failures`."""
         answer = self.use(AwsNetwork).instances(region, instance_ids)
         if isinstance(answer, NetworkFailure):
-            unread.append(f"{answer.action}: {answer.why}")
+            read_failures.append(f"{answer.action}: {answer.why}")
             return {}
         return answer

@@ -1,4 +1,10 @@
-"""The answers of one collection: requested in rounds, stored by query, arranged as the sections of a snapshot."""
+"""Sends the AWS queries for one network snapshot and assembles the responses.
+
+`NetCollector` works in rounds: each round names the network objects that are still needed, and `CollectedAnswers` turns
+them into as few queries as possible and sends those in parallel. A `NeededObject` is a tuple of resource kind, region,
+filter type and filter value. The responses become the sections of the snapshot, one for each resource kind; a query
+that failed is reported as a "hole" (`MissingData`).
+"""
 
 from __future__ import annotations
 
@@ -28,22 +34,23 @@ from hsmctl.net.rules.aws_query import (
 from hsmctl.net.rules.missing_data import ACTIONS
 
 _SHARE_OF_TIME_LIMIT = 0.9
-"""The time for a snapshot: this share of a command's time limit, so that what was read is still shown."""
+"""The share of the command's remaining time that queries may use; the rest is for showing the result."""
 _OPTIONAL = (
     NetworkKind.DX_CONNECTIONS,
     NetworkKind.PREFIX_LISTS,
     NetworkKind.TRANSIT_PROPAGATIONS,
     NetworkKind.VIRTUAL_INTERFACE_ROUTES,
 )
-"""Kinds without which the other answers of an account are still of use."""
+"""The resource kinds whose query may fail without discarding the other responses of that account."""
 _NEED_REGION = (NetworkKind.VPCS, NetworkKind.VPNS)
 """Kinds whose region matters later, but is not in AWS's rows."""
 
 SharedAnswers = dict[NetworkQuery, NetworkAnswer]
-"""Lets the collections for one result ask each query once. Never kept longer: a rule can change at any time."""
+"""A cache of responses, shared by the snapshots that are collected for one result. It is never kept longer, because a
+security group rule or a route can change at any time."""
 
 ChooseAccounts = Callable[[NeededObject], Collection[str]]
-"""Gives the accounts to ask for an object."""
+"""A function that returns the ids of the accounts to query for an object."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,17 +62,18 @@ class MissingData:
     values: tuple[str, ...]
     """The ids in the query."""
     action: str
-    """The IAM action it needs."""
+    """The IAM action that is needed to read the data."""
     why: str
     denied: bool
     account: str = ""
-    """The account that hides it, if that is the reason."""
+    """The id of the account that owns the data, if that is why it is missing; otherwise empty."""
 
 
 class CollectedAnswers:
-    """Sends the queries that are needed and were not sent yet.
+    """The responses for one snapshot; sends the queries that are needed and were not sent yet.
 
-    If another account fails to answer, none of its answers count: a part of them would make objects look missing.
+    If a required query to another account fails, all responses of that account are discarded: an incomplete set would
+    make objects look missing. `home` is the id of the caller's own account.
     """
 
     def __init__(self, connection: Connection, caller: Caller, shared_answers: SharedAnswers) -> None:
@@ -91,7 +99,11 @@ class CollectedAnswers:
         }
 
     def ask(self, needed: set[NeededObject], choose_accounts: ChooseAccounts | None = None) -> None:
-        """Send the queries of one round to all accounts at once; by default only our own is asked."""
+        """Send the queries of one round to all accounts in parallel, and store the responses.
+
+        Args:
+            choose_accounts: Selects the accounts to query for each object. None queries only the caller's account.
+        """
         new_by_account: dict[str, set[NeededObject]] = {}
         for needed_object in needed:
             accounts = choose_accounts(needed_object) if choose_accounts else (self.home,)
@@ -101,7 +113,7 @@ class CollectedAnswers:
         queries: list[NetworkQuery] = []
         for account, new_objects in sorted(new_by_account.items()):
             self._asked[account] |= new_objects
-            queries += _queries(new_objects, needed, "" if account == self.home else account)
+            queries += _build_queries(new_objects, needed, "" if account == self.home else account)
         self.requested |= needed
         for query in queries:
             if query in self._shared_answers:
@@ -117,16 +129,18 @@ class CollectedAnswers:
         self._shared_answers.update(self._answered_queries())
 
     def take_early_answers(self, objects: set[NeededObject]) -> None:
-        """Begin with these objects if `ask_ahead` has requested them, which costs no round."""
-        if all(map(self._account.has_asked, _queries(objects, objects, ""))):
+        """Load these objects if `ask_ahead` has already requested all of them, which saves a round."""
+        if all(map(self._account.has_asked, _build_queries(objects, objects, ""))):
             self.ask(objects)
 
     def _read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
+        """Run one query, or take its result from the request that `ask_ahead` started."""
         if self._account.has_asked(query):
             return self._account.once(query, partial(self._reader.read, query))
         return self._reader.read(query)
 
     def _drop_failed_accounts(self) -> None:
+        """Discard all responses of each other account in which a required query failed, and record why."""
         for query, answer in self._answers.items():
             if query.account and isinstance(answer, NetworkFailure) and query.kind not in _OPTIONAL:
                 self._failures.setdefault(query.account, answer.why)
@@ -148,7 +162,7 @@ class CollectedAnswers:
         return sorted(answer.fetched_at for _, answer in self._answered_queries())
 
     def holes(self) -> Iterator[MissingData]:
-        """Yield the queries without an answer."""
+        """Yield a `MissingData` for each query that failed."""
         for query, answer in self._answers.items():
             if isinstance(answer, NetworkFailure):
                 yield MissingData(
@@ -174,6 +188,7 @@ class CollectedAnswers:
         return self._joined_rows(kind)
 
     def _joined_rows(self, kind: NetworkKind) -> list[JsonObject] | None:
+        """Return the distinct rows of a resource kind, or None if it was not queried or a query failed."""
         answers = [answer for query, answer in self._answers.items() if query.kind is kind]
         if not answers or any(isinstance(answer, NetworkFailure) for answer in answers):
             return None
@@ -186,7 +201,7 @@ class CollectedAnswers:
         return rows
 
     def _rows_by_id(self, kind: NetworkKind) -> Mapping[str, object] | None:
-        """Return the rows by the id in their query; null if they could not be read."""
+        """Return the rows by queried id, with None for a failed query; None if the kind was not queried."""
         rows_by_id: dict[str, object] = {}
         for query, answer in self._answers.items():
             if query.kind is not kind:
@@ -203,13 +218,21 @@ class CollectedAnswers:
 
 
 def ask_ahead(connection: Connection, objects: set[NeededObject]) -> None:
-    """Start to read objects of the context's account, for a command that reads once and collects a network later."""
-    for query in _queries(objects, objects, ""):
+    """Start to read objects of the context's account in the background, for a snapshot collected later.
+
+    The responses are cached, so this is only for a command that reads the network once.
+    """
+    for query in _build_queries(objects, objects, ""):
         connection.account.ahead(query, partial(connection.use(AwsNetwork).read, query))
 
 
-def _queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:
-    """Yield as few queries as possible for those of the needed objects that an account was not asked for yet."""
+def _build_queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:
+    """Yield as few queries as possible for the objects that an account was not asked for yet.
+
+    Args:
+        needed: All objects of this round, including those that were requested earlier.
+        account: The id of the account to query; empty for the caller's own.
+    """
     for (kind, region, select_by), group in groupby(sorted(new_objects), key=lambda needed_object: needed_object[:3]):
         values = tuple(value for *_, value in group if value)
         if select_by is SelectBy.BETWEEN_VPCS:  # a new VPC may be connected to one of an earlier query

@@ -1,4 +1,9 @@
-"""Which HSMs and Availability Zones each client of a cluster reaches, by the AWS configuration and the last probes."""
+"""Works out which HSMs and Availability Zones each registered client of a cluster can reach.
+
+The verdicts come from the AWS network configuration; a stored connection test (probe) that failed overrides them. Plans
+that add or delete HSMs use the result to check that no client is cut off. A client's `source` is the setting that
+locates it in the network, such as an instance id or an address.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +29,14 @@ _NO_SOURCE = Way(NetVerdict.UNKNOWN, "it has no source in the context")
 
 
 class ClientPaths(Service):
-    """Reads the network as it is now."""
+    """Reads the current network paths from a cluster's clients to its HSMs."""
 
     def of_cluster(self, cluster: Cluster, new_zones: Collection[str] = ()) -> list[ClientPath]:
-        """The ways from each client to the cluster's HSMs, and to the zones that may get one."""
+        """Return, for each client of the cluster, whether it can reach each HSM.
+
+        Args:
+            new_zones: Availability Zones that may get a new HSM; the paths to their subnets are checked too.
+        """
         entries = self.use(ExpectedClients).entries(cluster)
         hsms = without_absent_hsms(cluster).hsms
         subnets = {zone: subnet_id for zone, subnet_id in cluster.subnets.items() if zone in new_zones}
@@ -35,34 +44,41 @@ class ClientPaths(Service):
         if not entries or not targets:
             return []
         clients = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
-        pairs, unread = self._explain(replace(cluster, hsms=targets), tuple(clients.values()))
+        pairs, unknown_path = self._explain(replace(cluster, hsms=targets), tuple(clients.values()))
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
         failed_probes = [probe for probe in past_probes(memory.observations) if probe.verdict is NetVerdict.BLOCKED]
         paths = []
         for entry in entries:
             client = clients.get(entry.name)
-            ways = dict.fromkeys((hsm.hsm_id for hsm in hsms), unread if client else _NO_SOURCE)
+            paths_by_hsm = dict.fromkeys((hsm.hsm_id for hsm in hsms), unknown_path if client else _NO_SOURCE)
             blocked_zones = {}
             if client and pairs:
-                ways = {hsm_id: _way(_pairs_of(pairs, client, hsm_id), unread) for hsm_id in ways}
+                paths_by_hsm = {
+                    hsm_id: _summarize_path(_pairs_of(pairs, client, hsm_id), unknown_path) for hsm_id in paths_by_hsm
+                }
                 for zone, subnet_id in subnets.items():
                     if why := _why_blocked(_pairs_of(pairs, client, subnet_id)):
                         blocked_zones[zone] = why
             for probe in failed_probes:
-                if probe.client == entry.name and probe.hsm_id in ways:
-                    ways[probe.hsm_id] = _probed_way(probe)
-            unchecked = unread.why if client else _NO_SOURCE.why
-            paths.append(ClientPath(client=entry.name, ways=ways, blocked_zones=blocked_zones, unchecked=unchecked))
+                if probe.client == entry.name and probe.hsm_id in paths_by_hsm:
+                    paths_by_hsm[probe.hsm_id] = _path_from_failed_probe(probe)
+            unchecked = unknown_path.why if client else _NO_SOURCE.why
+            paths.append(
+                ClientPath(client=entry.name, ways=paths_by_hsm, blocked_zones=blocked_zones, unchecked=unchecked)
+            )
         return paths
 
     def _explain(self, cluster: Cluster, clients: tuple[Client, ...]) -> tuple[Sequence[PairResult], Way]:
-        """The paths, and what an unknown one is: it has no reason if all reads were answered."""
+        """Analyze the network; return the result for each client and HSM, and the value for unknown paths.
+
+        That value says why the network could not be read. It has no reason if every read succeeded.
+        """
         if not clients:
             return (), Way(NetVerdict.UNKNOWN)
         families = tuple(dict.fromkeys(family for client in clients for family in _families(client)))
         try:
             collection = self.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
-        except HsmctlError as error:  # such as refused credentials; a missing permission is a hole instead
+        except HsmctlError as error:  # such as refused credentials; a missing permission is listed in `holes` instead
             return (), Way(NetVerdict.UNKNOWN, str(error), has_failed=True)
         pairs = explain(replace(load(collection.document), families=families, asked=None)).pairs
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
@@ -82,22 +98,27 @@ def _pairs_of(pairs: Sequence[PairResult], client: Client, hsm_id: str) -> list[
     ]
 
 
-def _way(pairs: Sequence[PairResult], unread: Way) -> Way:
+def _summarize_path(pairs: Sequence[PairResult], unknown_path: Way) -> Way:
+    """Combine the results for one client and HSM, one for each address family, into one verdict.
+
+    Args:
+        unknown_path: The value to return if the verdict is unknown. If it has no reason, a finding supplies one.
+    """
     findings = [finding for pair in pairs for finding in pair.findings]
     for finding in findings:
         if finding.blocks:
             return Way(NetVerdict.BLOCKED, finding.sentence.removesuffix("."))
     if all(pair.verdict is not NetVerdict.UNKNOWN for pair in pairs):
         return Way(NetVerdict.REACHABLE)
-    doubt = next((finding.sentence for finding in findings if finding.decides), "")
-    return replace(unread, why=unread.why or doubt.removesuffix("."))
+    unknown_reason = next((finding.sentence for finding in findings if finding.decides), "")
+    return replace(unknown_path, why=unknown_path.why or unknown_reason.removesuffix("."))
 
 
 def _why_blocked(pairs: Sequence[PairResult]) -> str:
-    """What blocks the way to a subnet; empty if nothing is known to."""
+    """Return what blocks the path to a subnet; empty if nothing is known to block it."""
     findings = (finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY)
     return next((finding.sentence.removesuffix(".") for finding in findings if finding.blocks), "")
 
 
-def _probed_way(probe: PastProbe) -> Way:
+def _path_from_failed_probe(probe: PastProbe) -> Way:
     return Way(NetVerdict.BLOCKED, f"the last connection test to {probe.hsm_id} failed: {probe.why}")

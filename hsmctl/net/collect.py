@@ -1,8 +1,11 @@
-"""Collect a snapshot of the network between clients and a cluster's HSMs.
+"""Collects a snapshot of the AWS network configuration between clients and a cluster's HSMs.
 
-Queries are sent in rounds: `next_queries` lists what the answers so far mention, and each round sends all queries at
-once, grouped by kind. The number of calls depends on the number of paths, not on the number of HSMs. What could not be
-read, or was not requested, is null in the snapshot; no rule treats that as empty.
+`net collect` saves the snapshot to a file; the other network checks analyze it directly. It has one section of AWS's
+rows for each resource kind. A section that could not be read, or was not requested, is null, and no rule treats null as
+empty.
+
+Queries are sent in rounds: `next_queries.py` lists the objects that the responses so far refer to, and each round sends
+all its queries at once, grouped by kind. The number of calls depends on the number of paths, not on the number of HSMs.
 """
 
 from __future__ import annotations
@@ -40,17 +43,20 @@ class Collection:
     """A snapshot, and how it was collected."""
 
     ends: Endpoints
+    """The cluster and the clients that the snapshot was collected for."""
     asked: Hsm
-    """The selected HSM."""
+    """The HSM that the snapshot file selects: the one named by `--hsm`, or else the first."""
     port: int
     sections: Mapping[str, object]
-    """The snapshot."""
+    """The content of the snapshot: AWS's rows by resource kind."""
     account: str
-    """The account that read it."""
+    """The id of the account that collected the snapshot."""
     holes: tuple[MissingData, ...]
+    """The data that could not be read, or that only another account can see."""
     calls: int
     """Requests sent to EC2 and Direct Connect, every page counted."""
     oldest: datetime
+    """The time of the earliest response."""
     newest: datetime
     listed: tuple[str, ...] = ()
     """The security groups and subnets of which all interfaces were read."""
@@ -89,6 +95,7 @@ class Collection:
         }
 
     def _provenance(self) -> dict[str, object]:
+        """Return the `_collection` section, which records where, when and how completely AWS was read."""
         return {
             "region": self.ends.region,
             "account": self.account,
@@ -103,10 +110,16 @@ class Collection:
 
 
 class NetCollector(Service):
-    """Collects snapshots in the context's account, and in the others that a path leads to and it gives access to."""
+    """Collects network snapshots from AWS.
+
+    It reads the context's account, and each other account that a path leads to if the context gives access to it.
+    """
 
     def read_ahead(self) -> None:
-        """Start to read where the clients of each cluster are; unlike the rest, that does not wait for the cluster."""
+        """Start to read the network interfaces of all registered clients in the background.
+
+        Unlike the other queries, these do not have to wait for the description of the cluster.
+        """
         for variant in every_variant(self.context):
             with suppress(UsageError):  # `collect` reports a wrong source
                 if clients := [named_client(entry.source) for entry in variant.clients if entry.source]:
@@ -153,21 +166,24 @@ class NetCollector(Service):
         )
 
     def collect_exposure(self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None) -> Collection:
-        """Collect the paths of all sources that the HSMs' groups allow; the clients of the result stay the same."""
+        """Collect a snapshot that also covers every source that the HSMs' security groups allow.
+
+        The result still names only the clients in `ends`.
+        """
         shared_answers: SharedAnswers = {}
         with_members = replace(ends, members=True)
-        first = self.collect(with_members, port=port, hsm_id=hsm_id, shared_answers=shared_answers)
+        first_collection = self.collect(with_members, port=port, hsm_id=hsm_id, shared_answers=shared_answers)
         registered = Registered(clients=ends.clients, hsms=ends.hsms)
-        other_sources = allowed_clients(first.snapshot, registered, tuple(PORTS))
+        other_sources = allowed_clients(first_collection.snapshot, registered, tuple(PORTS))
         if not other_sources:
-            return first
+            return first_collection
         with_all_sources = replace(with_members, clients=(*ends.clients, *other_sources))
-        second = self.collect(with_all_sources, port=port, hsm_id=hsm_id, shared_answers=shared_answers)
-        return replace(second, ends=with_members, calls=first.calls + second.calls)
+        full_collection = self.collect(with_all_sources, port=port, hsm_id=hsm_id, shared_answers=shared_answers)
+        return replace(full_collection, ends=with_members, calls=first_collection.calls + full_collection.calls)
 
 
 def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> None:
-    """Send queries until the answers mention no new object, and no new owner of one."""
+    """Send rounds of queries until the responses refer to no new object and no new owner of one."""
     client_ids = {name for client in ends.clients for name in (client.name, client.vpc_id)}
     answers.take_early_answers(client_objects(ends.clients, ends.region))
     while True:
@@ -175,9 +191,9 @@ def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> N
         accounts = QueryAccounts(
             snapshot=snapshot, context=context, client_ids=client_ids, requested=frozenset(answers.requested)
         )
-        settled = answers.settled(accounts.for_object)
-        needed = needed_objects(ends, AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=settled))
-        if needed <= settled:
+        fully_requested = answers.settled(accounts.for_object)
+        needed = needed_objects(ends, AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=fully_requested))
+        if needed <= fully_requested:
             break
         answers.ask(needed, accounts.for_object)
 

@@ -1,4 +1,9 @@
-"""The cluster and the clients of a check, and which interfaces of a snapshot are theirs."""
+"""Describes the two ends of a network check: the clients and the HSMs of a cluster.
+
+The commands pass `Endpoints` to `NetCollector`, which reads the network between them from AWS into a snapshot. The
+functions here match a client, given as an AWS id, an address or an address range, to the network interfaces in that
+snapshot.
+"""
 
 from __future__ import annotations
 
@@ -33,16 +38,19 @@ class Endpoints:
         return tuple(sorted(self.cluster.hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id)))
 
     def own(self, interface: Interface) -> bool:
-        """Whether the interface belongs to an HSM or a client."""
+        """Return whether the interface belongs to one of the HSMs or clients."""
         belongs_to_hsm = any(hsm.eni_id == interface.id for hsm in self.hsms)
         return belongs_to_hsm or any(is_interface_of(client, interface) for client in self.clients)
 
 
 def without_absent_hsms(cluster: Cluster, keep: str | None = None) -> Cluster:
-    """The cluster without HSMs that are being created or deleted, or that could not be created.
+    """Return the cluster without HSMs that are being created, are deleted or could not be created.
 
-    They have no network interface, so that they do not answer is no network fault.
-    The HSM `keep` stays.
+    HSMs that are being deleted are left out too. None of these has a network interface, so it is no network fault that
+    they do not answer.
+
+    Args:
+        keep: The id of an HSM to keep whatever its state.
     """
     return replace(cluster, hsms=tuple(hsm for hsm in cluster.hsms if hsm.hsm_id == keep or not _is_absent(hsm)))
 
@@ -53,7 +61,7 @@ def _is_absent(hsm: Hsm) -> bool:
 
 
 def is_interface_of(client: Client, interface: Interface) -> bool:
-    """Whether the interface belongs to the client."""
+    """Return whether the interface belongs to the client."""
     if client.address is not None:
         return interface.answers(client.address)
     if client.cidr is not None:
@@ -62,9 +70,10 @@ def is_interface_of(client: Client, interface: Interface) -> bool:
 
 
 def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Client]:
-    """The client, if it can have an address of the family; a prefix is split where routes differ.
+    """Yield the parts of a client whose paths must be followed separately.
 
-    A security group is given as its members, once they are found.
+    A security group yields its member interfaces once the snapshot has them. An address range is split wherever routes
+    differ. An address or range of another IP version than `family` yields nothing.
     """
     members = snapshot.members_of(client.name)
     if members:

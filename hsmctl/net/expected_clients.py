@@ -1,4 +1,9 @@
-"""Which clients are expected to reach a cluster. A host that is known to serve another cluster is not."""
+"""Decides which of a context's registered clients are expected to reach a given cluster.
+
+A context can have several clusters, and a host that is known to serve another cluster is not expected to reach this
+one. The network checks use this to avoid false alarms. A host's "targets" are the cluster ids and HSM addresses that
+its Client SDK was configured with when hsmctl last read the host.
+"""
 
 from __future__ import annotations
 
@@ -13,31 +18,37 @@ from hsmctl.state.host_targets import recall_targets, remember_targets
 
 
 class ExpectedClients(Service):
-    """Judges by the cluster's table in the context, and else by the last look at each host."""
+    """Assigns hosts to clusters by the cluster's settings, or else by each host's stored targets."""
 
     def entries(self, cluster: Cluster) -> list[ClientEntry]:
-        """The clients that the context gives a cluster, without those of other clusters."""
+        """Return the cluster's registered clients, without those that serve another cluster."""
         entries = self.connection.context_of(cluster).clients
         foreign = self.foreign(cluster) if entries else {}
         return [entry for entry in entries if entry.name not in foreign]
 
     def foreign(self, cluster: Cluster) -> dict[str, str]:
-        """The id of the cluster that a host serves instead, by host."""
+        """Return the hosts that serve another cluster instead of this one, each with that cluster's id."""
         served_ids = {}
-        for host, targets in self._targets().items():
+        for host, targets in self._targets_by_host().items():
             if not self._is_known_client(cluster, host, targets):
-                for other in self._others(cluster):
+                for other in self._other_clusters(cluster):
                     if targets & hsm_addresses(other):
                         served_ids[host] = other.cluster_id
         return served_ids
 
     def admission(self, cluster: Cluster, host: str) -> tuple[str, str]:
-        """For a host that the security group does not allow: a caution, and hsmctl's own command. Both may be empty."""
+        """Return advice for a host that the cluster's security group does not allow.
+
+        The result is a caution and the hsmctl command that allows the host. Either may be empty.
+        """
         key = cluster.name if cluster.name in self.context.cluster else cluster.cluster_id
         section = ClusterSection(key)
         if served_id := self.foreign(cluster).get(host):
-            add = section.command({"clients": host}, add=True)
-            return f"{host} serves {served_id}. Allow it only if it needs both clusters, and then run: " + add, ""
+            add_command = section.command({"clients": host}, add=True)
+            return (
+                f"{host} serves {served_id}. Allow it only if it needs both clusters, and then run: " + add_command,
+                "",
+            )
         command = ""
         if any(entry.name == host and entry.remote for entry in self.connection.context_of(cluster).clients):
             command = Command("client add", host, cluster=cluster.cluster_id)
@@ -47,27 +58,31 @@ class ExpectedClients(Service):
         return f"If {host} serves another cluster, do not allow it, and list this one's hosts: " + list_hosts, command
 
     def is_unassigned(self, cluster: Cluster, host: str) -> bool:
-        """Whether there are other clusters, and neither the context nor a look says which one a host serves."""
-        return host not in self._targets() and not self.is_listed_for(cluster, host) and bool(self._others(cluster))
+        """Return whether there are other clusters and nothing says which cluster the host serves."""
+        return (
+            host not in self._targets_by_host()
+            and not self.is_listed_for(cluster, host)
+            and bool(self._other_clusters(cluster))
+        )
 
     def remember(self, state: ClientState) -> None:
-        """Store where a host points."""
+        """Store the cluster ids and HSM addresses that a host's Client SDK is configured with."""
         configurations = [component.configuration for component in state.components if component.configuration]
         entries = [entry for configuration in configurations for entry in configuration.clusters]
         targets = {target for entry in entries for target in (entry.cluster_id, *entry.addresses) if target}
         remember_targets(self.connection.history, self.context.name, self.clock.now(), state.host, targets)
 
     def is_listed_for(self, cluster: Cluster, host: str) -> bool:
-        """Whether the cluster's own table in the context lists the host."""
+        """Return whether the cluster's own table in the settings lists the host as a client."""
         table = self.context.cluster.get(cluster.cluster_id) or self.context.cluster.get(cluster.name)
         return table is not None and host in (table.clients or ())
 
     def _is_known_client(self, cluster: Cluster, host: str, targets: frozenset[str]) -> bool:
         return self.is_listed_for(cluster, host) or bool(targets & {cluster.cluster_id, *hsm_addresses(cluster)})
 
-    def _others(self, cluster: Cluster) -> list[Cluster]:
+    def _other_clusters(self, cluster: Cluster) -> list[Cluster]:
         existing = (other for other in self.account.described() if other.state is not ClusterState.DELETED)
         return [other for other in existing if other.cluster_id != cluster.cluster_id]
 
-    def _targets(self) -> dict[str, frozenset[str]]:
+    def _targets_by_host(self) -> dict[str, frozenset[str]]:
         return recall_targets(self.connection.history, self.context.name, self.clock.now())

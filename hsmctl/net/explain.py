@@ -1,7 +1,10 @@
-"""Check from a snapshot document which clients reach which HSMs: every client × HSM × port × address family.
+"""Checks in a snapshot of the AWS network configuration which clients can reach which HSMs.
+
+`load` parses a snapshot document, as `net collect` writes it, into an `Inquiry`. `explain` then applies the rules in
+`rules/` to each "pair": each combination of client, HSM, port and address family. Neither calls AWS.
 
 The document is parsed JSON with `client` (or `clients`), `hsm` and `hsms`, `port` (or `ports`), `platform`, `cluster`,
-and `snapshot` with the describe_* answers. Other keys are ignored.
+and `snapshot` with the describe_* responses. Other keys are ignored.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ class Inquiry:
     subnet_ids: tuple[str, ...] = ()
     """The cluster's subnets, also those without an HSM."""
     hsm_interfaces: frozenset[str] = frozenset()
-    """The interfaces of all its HSMs, also of those that are not checked."""
+    """The interface ids of all the cluster's HSMs, including HSMs that are not checked."""
     region: str = ""
     """The cluster's region, "" if unknown."""
 
@@ -49,13 +52,13 @@ class NetReport:
     """The results for all pairs, and for the selected one."""
 
     pairs: tuple[PairResult, ...]
-    """By client, then HSM, then family, then port."""
+    """The results, ordered by client, then HSM, then address family, then port."""
     asked: PairResult | None
     """The result for the selected HSM, with the first client and the first port."""
 
     @property
     def exit_code(self) -> ExitCode:
-        """OK only if every pair is reachable; else blocked beats degraded beats unknown."""
+        """The exit code of the worst verdict: blocked, then degraded, then unknown; else OK."""
         verdicts = {pair.verdict for pair in self.pairs}
         if self.asked:
             verdicts.add(self.asked.verdict)
@@ -96,7 +99,7 @@ def load(document: object) -> Inquiry:
 
 
 def explain(inquiry: Inquiry) -> NetReport:
-    """The answers to an inquiry."""
+    """Analyze the path of every client to every HSM, for each port and address family of the inquiry."""
     open_paths = OpenPaths(inquiry.snapshot)
     pairs = tuple(
         pair
@@ -115,7 +118,7 @@ def explain(inquiry: Inquiry) -> NetReport:
 
 
 def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
-    """The snapshot; the account that read it is named there, else it is the owner of the HSMs' interfaces."""
+    """Parse the snapshot. If it does not name the account that read it, assume the HSM interfaces' owner."""
     snapshot = read_snapshot(row.value)
     if snapshot.account:
         return snapshot
@@ -125,6 +128,7 @@ def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:
 
 
 def _region_of(snapshot: Snapshot, subnet_ids: list[str]) -> str:
+    """Return the region of the subnets' VPC; empty if the snapshot does not say."""
     vpc_ids = (snapshot.subnets[subnet_id].vpc_id for subnet_id in subnet_ids if subnet_id in snapshot.subnets)
     return next((snapshot.vpcs[vpc_id].region for vpc_id in vpc_ids if vpc_id in snapshot.vpcs), "")
 
@@ -132,7 +136,7 @@ def _region_of(snapshot: Snapshot, subnet_ids: list[str]) -> str:
 def _explain_hsm(
     inquiry: Inquiry, client: Client, hsm: Hsm, family: int, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
-    question = Question(
+    query = Question(
         hsm=hsm,
         ports=inquiry.ports,
         family=family,
@@ -140,17 +144,17 @@ def _explain_hsm(
         subnet_ids=inquiry.subnet_ids,
         hsm_interfaces=inquiry.hsm_interfaces,
     )
-    return explain_client(inquiry.snapshot, client, question, open_paths)
+    return explain_client(inquiry.snapshot, client, query, open_paths)
 
 
 def _families(client: Client, families: tuple[int, ...]) -> tuple[int, ...]:
-    """The address families to check; an address has only one."""
+    """Return the IP versions to check for a client; an address has only one."""
     requested_families = families or client.families or (client.family,)
     return tuple(family for family in requested_families if family in client.families) or requested_families
 
 
 def _read_client(row: Row, platform: str) -> Client:
-    """The client of a row: `kind` is a `ClientKind`; `id` or `addr` says which."""
+    """Parse a client: `kind` is a `ClientKind`, and `id` or `addr` identifies the client."""
     kind = row.need("kind")
     if kind not in set(ClientKind):
         raise malformed(f"{row.place}.kind", f"it must be one of {', '.join(ClientKind)}")
@@ -176,7 +180,7 @@ def _read_client(row: Row, platform: str) -> Client:
 
 
 def _read_hsm(row: Row) -> Hsm:
-    """The HSM of a DescribeClusters row."""
+    """Parse an HSM in the form that DescribeClusters returns."""
     return Hsm(
         hsm_id=row.need("HsmId"),
         state=HsmState(row.text("State").lower()),

@@ -1,4 +1,9 @@
-"""The links of every client of an inquiry, and their last day from CloudWatch."""
+"""Finds the network links that each client depends on, and reads their last day from CloudWatch.
+
+A link is a VPC or transit gateway peering, a VPN tunnel or a Direct Connect virtual interface. `net links` passes an
+`Inquiry` (a network snapshot with its clients and HSMs) and the path analysis of each client and HSM ("pairs"). A
+"site" is an on-premises network.
+"""
 
 from __future__ import annotations
 
@@ -23,23 +28,24 @@ from hsmctl.net.rules.links import Link, peering_links, site_links
 from hsmctl.net.rules.locate import locate_client, locate_hsm
 
 _HIDING_LINKS = (FindingCode.CROSS_ACCOUNT_OPAQUE, FindingCode.PERMISSION_GAP, FindingCode.CLOUDWAN_OPAQUE)
+"""The finding codes which mean that part of a path, and any link in it, could not be read."""
 
 
 def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tuple[Link, ...]]:
-    """Return the links of each client by its id or address; `pairs` are the answers to the inquiry."""
+    """Return the links of each client by its id or address; `pairs` is the analysis of the inquiry."""
     links_by_client = {}
     for client in inquiry.clients:
-        own_pairs = [pair for pair in pairs if pair.client == client.name]
+        client_pairs = [pair for pair in pairs if pair.client == client.name]
         links_by_name: dict[str, Link] = {}
-        for link in (*peering_links(inquiry.snapshot, own_pairs), *_site_links(inquiry, client)):
-            if link.name not in links_by_name or link.is_unusable:  # one HSM is enough for that
+        for link in (*peering_links(inquiry.snapshot, client_pairs), *_site_links(inquiry, client)):
+            if link.name not in links_by_name or link.is_unusable:  # a link is unusable if it is so for any HSM
                 links_by_name[link.name] = link
         links_by_client[client.name] = tuple(links_by_name.values())
     return links_by_client
 
 
 def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
-    """Return why a client without known links may depend on some all the same; None if its paths need none."""
+    """Return the finding that explains why a client's links are unknown; None if its paths need no link."""
     for pair in pairs:
         for finding in pair.findings:
             if finding.code in _HIDING_LINKS and pair.link != "same VPC":
@@ -50,6 +56,7 @@ def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
 
 
 def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
+    """Yield the VPN tunnels and Direct Connect interfaces between an on-premises client and the HSMs."""
     snapshot = inquiry.snapshot
     for family in client.families:
         located_hsms = (locate_hsm(snapshot, hsm, family).endpoint for hsm in inquiry.hsms)
@@ -63,14 +70,17 @@ def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Histories:
-    """The last day of links, by their names."""
+    """The history of each link over the last day, by link name."""
 
     by_link: Mapping[str, LinkHistory] = field(default_factory=dict)
     failures: tuple[str, ...] = ()
     """Why CloudWatch could not be read."""
 
     def since(self, link: Link) -> datetime | None:
-        """Return since when a link has its state; only a tunnel says so itself."""
+        """Return when the link entered its current state; None if that is unknown.
+
+        AWS reports the time only for a VPN tunnel. For other links it is taken from the history.
+        """
         history = self.by_link.get(link.name)
         if link.since is None and history is not None and history.last_state is link.state:
             return history.changed_at
@@ -82,20 +92,20 @@ class LinkHistories(Service):
 
     def read(self, links_by_client: Mapping[str, Sequence[Link]], accounts: Accounts) -> Histories:
         """Return the histories of the tunnels and interfaces among the links; AWS keeps none for peerings."""
-        links_by_place: dict[tuple[str, str], dict[str, Link]] = {}
+        links_by_account_and_region: dict[tuple[str, str], dict[str, Link]] = {}
         for link in chain.from_iterable(links_by_client.values()):
             if link.tunnel or link.connection_id:
                 place = (_reading_account(link, accounts), link.region)
-                links_by_place.setdefault(place, {})[link.name] = link
+                links_by_account_and_region.setdefault(place, {})[link.name] = link
         metrics = self.use(LinkMetrics)
 
-        def read_place(place: tuple[str, str]) -> dict[str, list[Sample]]:
-            return metrics.samples(*place, tuple(links_by_place[place].values()))
+        def read_samples(place: tuple[str, str]) -> dict[str, list[Sample]]:
+            return metrics.samples(*place, tuple(links_by_account_and_region[place].values()))
 
         deadline = deadline_for_extras(self.clock)
         by_link = {}
         failures = []
-        for _, outcome in each(list(links_by_place), read_place, clock=self.clock, deadline=deadline):
+        for _, outcome in each(list(links_by_account_and_region), read_samples, clock=self.clock, deadline=deadline):
             if isinstance(outcome, Failed):
                 failures.append(str(outcome.error))
                 continue
@@ -106,7 +116,10 @@ class LinkHistories(Service):
 
 
 def _reading_account(link: Link, accounts: Accounts) -> str:
-    """Return the link's owner if that is another account that can be read; else "" for our own."""
+    """Return the account in which to read a link's metrics.
+
+    That is the link's owner if it is another account that could be read, and otherwise empty for the context's own.
+    """
     owner = accounts.owner_of(link.id)
     if owner != accounts.home and owner in accounts.read:
         return owner

@@ -1,6 +1,8 @@
-"""The objects that a check of the network needs, one by one or in groups.
+"""Builds the set of AWS resources that one round of collecting a network snapshot must read.
 
-A group is what the check of one thing needs: a VPC, a transit gateway, the links of a gateway to a site.
+`next_queries.py` follows the paths between clients and HSMs, and calls a method of `NeededObjects` for each thing on a
+path, such as a VPC or a transit gateway. The method adds all resources that are needed to check that thing. Nothing
+here calls AWS: "ask for" means adding to the set, which the collector then turns into queries.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import Attachment
 
 NeededObject = tuple[NetworkKind, str, SelectBy, str]
-"""A kind of object, the region, how it is selected, and by which value."""
+"""One thing to read: the resource kind, the region, the type of filter, and the filter's value."""
 
 _CLIENT_QUERIES = {
     ClientKind.ENI: [(NetworkKind.INTERFACES, SelectBy.BY_ID)],
@@ -29,23 +31,28 @@ _CLIENT_QUERIES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnswersSoFar:
-    """The answers so far."""
+    """What earlier rounds have read from AWS."""
 
     snapshot: Snapshot
     rows: Callable[[NetworkKind], Iterable[tuple[str, JsonObject]]]
-    """The rows of a kind, each with its region."""
+    """A function that returns AWS's rows of a resource kind, each with its region."""
     requested: Collection[NeededObject]
+    """The objects that need not be requested again."""
 
 
 class NeededObjects:
-    """The objects needed in one round; methods return whether any that they add was not requested before."""
+    """The set of objects that one round needs.
+
+    A method that returns a bool returns True if it added an object that no earlier round requested, so that the
+    snapshot cannot have it yet.
+    """
 
     def __init__(self, answers: AnswersSoFar) -> None:
         self.all: set[NeededObject] = set()
         self._answers = answers
 
     def add(self, kind: NetworkKind, region: str, select_by: SelectBy, *values: str) -> bool:
-        """Add objects by their values."""
+        """Add one object for each filter value; return whether any of them was not requested before."""
         objects = {(kind, region, select_by, value) for value in values}
         self.all |= objects
         return not all(needed_object in self._answers.requested for needed_object in objects)
@@ -60,7 +67,7 @@ class NeededObjects:
         return any_new
 
     def members(self, interface: Interface, region: str) -> None:
-        """Ask for the interfaces with a security group that an HSM's groups allow."""
+        """Ask for the members of each security group that this HSM interface's groups allow."""
         for group_id in interface.group_ids or ():
             group = self._answers.snapshot.groups.get(group_id)
             if group is None:
@@ -68,7 +75,7 @@ class NeededObjects:
             for rule in group.ingress:
                 if _concerns_hsm_ports(rule):
                     self.add(NetworkKind.INTERFACES, region, SelectBy.BY_GROUP, *rule.group_ids)
-                    # Those of participants in our VPC show, and so do their members.
+                    # The owner of a shared VPC can read the participants' groups and their members.
                     foreign_ids = filter(self._answers.snapshot.accounts.hidden_owner, rule.group_ids)
                     self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, *foreign_ids)
 
@@ -102,7 +109,7 @@ class NeededObjects:
         dx_gateway_ids = {
             association.gateway_id for association in associations if association.associated_id == gateway_id
         }
-        self._direct_connect(region, dx_gateway_ids, gateway_id)
+        self._add_direct_connect(region, dx_gateway_ids, gateway_id)
 
     def attachment_links(self, attachment: Attachment, region: str) -> None:
         """Ask for the links of a transit gateway's attachment to an on-premises network."""
@@ -110,10 +117,13 @@ class NeededObjects:
             self.add(NetworkKind.VPNS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
         else:
             self.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
-            self._direct_connect(region, {attachment.resource_id})
+            self._add_direct_connect(region, {attachment.resource_id})
 
     def region_across(self, attachment: Attachment, region: str) -> str:
-        """Return the region of the transit gateway behind a peering attachment, "" while it is unknown."""
+        """Return the region of the transit gateway at the other end of a peering attachment.
+
+        While the region is unknown, ask for the attachment and return an empty string.
+        """
         for _, row in self._answers.rows(NetworkKind.TRANSIT_PEERINGS):
             for side in (row.get("RequesterTgwInfo"), row.get("AccepterTgwInfo")):
                 if isinstance(side, dict) and side.get("TransitGatewayId") == attachment.resource_id:
@@ -121,8 +131,12 @@ class NeededObjects:
         self.add(NetworkKind.TRANSIT_PEERINGS, region, SelectBy.BY_ID, attachment.id)
         return ""
 
-    def _direct_connect(self, region: str, gateway_ids: set[str], vgw_id: str = "") -> None:
-        """Ask for Direct Connect gateways, which have no region, and their and the VGW's virtual interfaces."""
+    def _add_direct_connect(self, region: str, gateway_ids: set[str], vgw_id: str = "") -> None:
+        """Ask for Direct Connect gateways, which have no region, and for their virtual interfaces.
+
+        Args:
+            vgw_id: A virtual private gateway whose own virtual interfaces are needed too; empty for none.
+        """
         self.add(NetworkKind.VIRTUAL_INTERFACES, region, SelectBy.ALL, "")
         self.add(NetworkKind.DX_GATEWAYS, region, SelectBy.BY_ID, *gateway_ids)
         self.add(NetworkKind.DX_ATTACHMENTS, region, SelectBy.BY_ID, *gateway_ids)
@@ -139,7 +153,7 @@ class NeededObjects:
 
 
 def client_objects(clients: Iterable[Client], region: str) -> set[NeededObject]:
-    """Return what says where clients are: their interfaces or, for an address, the interface that has it."""
+    """Return the objects that locate the clients: their interfaces, and their instance or subnet."""
     objects = set()
     for client in clients:
         value = str(client.address) if client.kind is ClientKind.IP else client.name

@@ -1,8 +1,12 @@
-"""Find out what to ask AWS next: the objects that the answers so far mention on paths between clients and HSMs.
+"""Decides which AWS resources the next round of collecting a network snapshot must read.
 
-It follows paths with the same choice of routes as `explain`, but looks for missing data instead of problems: from
-every HSM to every client and back, as far as the answers lead in each round. It only asks for objects that a route on
-such a path names. Where a path ends, it also asks whether there is another one, because a verdict mentions it.
+`NetCollector` calls `needed_objects` with the responses so far, until nothing new is needed. This module follows the
+paths from every HSM to every client and back as far as those responses lead. It chooses routes as `net explain` does,
+but looks for missing data instead of problems.
+
+It asks only for resources that a route on such a path names. Where a path ends, it also asks for other possible
+connections, because a finding mentions them. Nothing here calls AWS: "ask for" and "query" mean adding to the set of
+needed objects. A "site" is an on-premises network.
 """
 
 from __future__ import annotations
@@ -30,11 +34,11 @@ def needed_objects(ends: Endpoints, answers: AnswersSoFar) -> set[NeededObject]:
     needed = NeededObjects(answers)
     eni_ids = (hsm.eni_id for hsm in ends.hsms if hsm.eni_id)
     needed.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *eni_ids)
-    of_clients = client_objects(ends.clients, ends.region)
-    needed.all |= of_clients
+    client_locations = client_objects(ends.clients, ends.region)
+    needed.all |= client_locations
     if needed.all <= set(answers.requested):
         _Round(ends, answers, needed).run()
-    elif of_clients and of_clients == set(answers.requested):
+    elif client_locations and client_locations == set(answers.requested):
         # Only the clients were read, ahead of the cluster, which names the HSMs' VPC and security group itself.
         _Round(ends, answers, needed).run()
         if ends.cluster.security_group:
@@ -43,7 +47,10 @@ def needed_objects(ends: Endpoints, answers: AnswersSoFar) -> set[NeededObject]:
 
 
 class _Round:
-    """One round; methods that follow a path return whether it leads to the destination, or may do so with more data."""
+    """Follows all paths once, and adds the resources on them to `needed`.
+
+    A method that follows a path returns True if the path reaches the destination, or may do so once more data is read.
+    """
 
     def __init__(self, ends: Endpoints, answers: AnswersSoFar, needed: NeededObjects) -> None:
         self._needed = needed
@@ -61,7 +68,7 @@ class _Round:
         """The NAT gateways that requests pass, with each of their addresses."""
 
     def run(self) -> None:
-        """Look at both ends, then follow the paths between every two of them."""
+        """Ask for the VPCs and security groups of the clients and HSMs, then follow the paths between them."""
         for vpc_id in (self._ends.cluster.vpc_id, *(client.vpc_id for client in self._ends.clients)):
             self._needed.vpc(vpc_id, self._region(vpc_id))
         for client in self._ends.clients:
@@ -94,7 +101,7 @@ class _Round:
                     self._follow_subnet(hsm.subnet, client_end)
                     self._follow_subnet(client_end.subnet, hsm)
                     self._follow_translations(client_end, hsm)
-                    self._query_own_groups(client, client_end, hsm)
+                    self._query_client_group_members(client, client_end, hsm)
                 elif client_end.vpc_id:
                     self._query_hidden_vpc(client_end, hsm)
                     self._follow_subnet(hsm.subnet, client_end)
@@ -113,7 +120,10 @@ class _Round:
                     self._needed.vpc(side.vpc_id, side.region or self._ends.region)
 
     def _search_address(self, vpc_id: str, client: Endpoint) -> None:
-        """Ask whether an address to which no route leads is in a connected VPC; its interface would not show."""
+        """Ask whether an address that no route leads to is in a connected VPC.
+
+        A search for its interface would not find it there.
+        """
         region = self._region(vpc_id)
         self._needed.add(NetworkKind.PEERINGS, region, SelectBy.BY_VPC, vpc_id)
         for vpc_attachment in self._snapshot.vpc_attachments or ():
@@ -124,7 +134,7 @@ class _Round:
                 self._needed.vpc(vpc.id, vpc.region)
 
     def _query_unrouted_vpcs(self, attachment: Attachment, region: str) -> None:
-        """Ask for the ranges of other accounts' VPCs whose routes do not get into an attachment's table."""
+        """Ask for other accounts' VPCs whose routes are not propagated to the attachment's route table."""
         propagating = (self._snapshot.propagations or {}).get(attachment.table_id) or ()
         vpc_ids = [
             other.resource_id
@@ -138,7 +148,7 @@ class _Round:
             self._needed.add(NetworkKind.VPCS, region, SelectBy.BY_ID, *vpc_ids)
 
     def _query_members(self, client: Client) -> None:
-        """Ask for the VPC of a subnet, and for the interfaces in the subnets of a range."""
+        """Ask for the VPC of a client that is a subnet, or the interfaces of one that is an address range."""
         for subnet in self._snapshot.subnets.values():
             region = self._region(subnet.vpc_id)
             if subnet.id == client.name:
@@ -147,7 +157,10 @@ class _Round:
                 self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
 
     def _query_node(self, interface: Interface, region: str) -> None:
-        """Ask for the other interfaces of a pod's node, and the groups of the one that its packets may leave by."""
+        """Ask for all interfaces of a Kubernetes pod's node, and the primary interface's security groups.
+
+        The pod's packets may leave through the primary interface.
+        """
         if not interface.instance_id:
             return
         self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_INSTANCE, interface.instance_id)
@@ -156,7 +169,7 @@ class _Round:
                 self._needed.groups(other, region)
 
     def _follow_translations(self, client: Endpoint, hsm: Endpoint) -> None:
-        """Follow the paths of the addresses that the HSM may see instead of the client's."""
+        """Follow the paths of the NAT gateway or node addresses that may replace the client's address."""
         for gateway in tuple(self._nat_senders):
             self._follow_subnet(hsm.subnet, gateway)
             self._follow_subnet(gateway.subnet, client)
@@ -170,8 +183,11 @@ class _Round:
                 self._follow_subnet(hsm.subnet, node)
                 self._follow_subnet(node.subnet, hsm)
 
-    def _query_own_groups(self, client: Client, end: Endpoint, hsm: Endpoint) -> None:
-        """If the HSM does not admit a host of its own VPC: ask who else has the groups by which a fix could name it."""
+    def _query_client_group_members(self, client: Client, end: Endpoint, hsm: Endpoint) -> None:
+        """Ask for the members of a client's security groups, if the HSM in the same VPC does not allow it.
+
+        A fix could allow one of those groups, so it matters who else is in them.
+        """
         if end.vpc_id != hsm.vpc_id or client.kind is ClientKind.GROUP:
             return
         opening = Opening(egress=False, near=hsm, far=end, port=PORTS[0], references=GroupReferences())
@@ -181,7 +197,7 @@ class _Round:
             self._needed.add(NetworkKind.INTERFACES, self._region(end.vpc_id), SelectBy.BY_GROUP, *candidates)
 
     def _search_client(self, hsm: Endpoint, client: Client) -> None:
-        """Look for a client without an interface in the other regions that the HSM's route table leads to."""
+        """Search the regions that the HSM's routes lead to for a client whose interface was not found."""
         has_interface = any(is_interface_of(client, interface) for interface in self._interfaces.values())
         if has_interface or self._query_address_subnet(client):
             return
@@ -205,6 +221,7 @@ class _Round:
         return any_new
 
     def _regions_behind(self, vpc_id: str, kind: TargetKind, target: str) -> Iterator[str]:
+        """Yield the regions that a route's peering or transit gateway leads to, as far as they are known."""
         region = self._region(vpc_id)
         if kind is TargetKind.PEERING:
             self._needed.add(NetworkKind.PEERINGS, region, SelectBy.BY_ID, target)
@@ -213,7 +230,7 @@ class _Round:
                 yield far_region
         elif kind is TargetKind.TRANSIT_GATEWAY:
             self._needed.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, target)
-            for attachment in self._peers_of(target):
+            for attachment in self._peering_attachments(target):
                 far_region = self._needed.region_across(attachment, region)
                 if not far_region:
                     continue
@@ -350,12 +367,12 @@ class _Round:
 
     def _follow_attachment(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
         """Leave a transit gateway: to a VPC, to an on-premises network, or over a peering to the next gateway."""
-        if self._is_last_in_sight(hop, destination):
+        if self._is_last_visible_hop(hop, destination):
             self._follow_to_hsms(hop, region)
         if hop.kind == "vpc":
-            return self._into_vpc(hop, destination, region)
+            return self._follow_into_vpc(hop, destination, region)
         if hop.kind in SITE_KINDS and not destination.vpc_id:
-            self._to_site(hop, region)
+            self._follow_site_attachment(hop, region)
             return True
         if hop.kind not in PEERINGS:
             return False
@@ -364,13 +381,13 @@ class _Round:
             return True
         return self._follow_attachment_table(hop.resource_id, hop.id, destination, far_region)
 
-    def _is_last_in_sight(self, hop: Attachment, destination: Endpoint) -> bool:
+    def _is_last_visible_hop(self, hop: Attachment, destination: Endpoint) -> bool:
         """Return whether the client's VPC or gateway is one that another account hides behind this attachment."""
         if hop.kind in PEERINGS:
             return not destination.vpc_id and bool(self._snapshot.accounts.hidden_owner(hop.resource_id))
         return hop.resource_id == destination.hidden_vpc
 
-    def _into_vpc(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
+    def _follow_into_vpc(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
         if self._needed.vpc(hop.resource_id, region) or self._query_region(region, destination):
             return True
         vpc_attachment = self._snapshot.vpc_attachment(hop.gateway_id, hop.resource_id)
@@ -380,7 +397,7 @@ class _Round:
         reached = [self._follow_subnet(subnet, destination) for subnet in subnets if subnet is not None]
         return any(reached)
 
-    def _to_site(self, hop: Attachment, region: str) -> None:
+    def _follow_site_attachment(self, hop: Attachment, region: str) -> None:
         """Ask for the links to an on-premises network, and follow the packets that come in through them."""
         self._needed.attachment_links(hop, region)
         self._follow_to_hsms(hop, region)
@@ -401,17 +418,20 @@ class _Round:
             if not gateway.attachments:
                 self._needed.vpn_gateway_links(gateway.gateway_id, region)
             for attachment in gateway.attachments:
-                self._to_site(attachment, region)
+                self._follow_site_attachment(attachment, region)
 
     def _query_peered_gateways(self, gateway_id: str, region: str) -> None:
         """Ask whether a VPC without a route is attached to a transit gateway behind a peering."""
-        for attachment in self._peers_of(gateway_id):
+        for attachment in self._peering_attachments(gateway_id):
             far_region = self._needed.region_across(attachment, region)
             if far_region:
                 self._needed.add(NetworkKind.VPC_ATTACHMENTS, far_region, SelectBy.BY_GATEWAY, attachment.resource_id)
 
     def _query_region(self, region: str, destination: Endpoint) -> bool:
-        """Ask whether an address that no interface in the cluster's region has belongs to one in another region."""
+        """Ask for the interface with a client's address in this region, if its subnet is still unknown.
+
+        Return whether that is a new request.
+        """
         if (
             destination.subnet
             or not region
@@ -423,7 +443,7 @@ class _Round:
     def _attachment(self, gateway_id: str, attachment_id: str) -> Attachment | None:
         return (self._snapshot.attachments or {}).get((gateway_id, attachment_id))
 
-    def _peers_of(self, gateway_id: str) -> list[Attachment]:
+    def _peering_attachments(self, gateway_id: str) -> list[Attachment]:
         attachments = (self._snapshot.attachments or {}).values()
         return [
             attachment

@@ -1,8 +1,9 @@
-"""Data that AWS silently leaves out of an answer because it belongs to another account.
+"""Detects data that AWS silently left out of a network snapshot because another account owns it.
 
-If such an answer counted as complete, a working path could look blocked: a gateway would seem detached, an attachment
-without a route table, a Direct Connect gateway without virtual interfaces. So incomplete data is removed from the
-snapshot and reported as missing.
+If such a response counted as complete, a working path could look blocked: a gateway would seem detached, an attachment
+would seem to have no route table, and a Direct Connect gateway no virtual interfaces. So `NetCollector` passes the
+snapshot's sections (AWS's rows by resource kind) to `without_incomplete`, which sets incomplete sections to null and
+reports what is missing.
 """
 
 from __future__ import annotations
@@ -29,15 +30,20 @@ _WAYPOINTS = {
     NetworkKind.TRANSIT_ROUTES: "TransitGatewayRouteTableId",
     NetworkKind.VPN_GATEWAYS: "VpnGatewayId",
 }
-"""What a route can lead to, with the key of its id."""
+"""The kinds of resources that a route can lead to, each with the name of its id field."""
 
 
 def without_incomplete(
     sections: Sections, requested: Collection[NeededObject], account: str
 ) -> tuple[dict[str, object], tuple[MissingData, ...]]:
-    """The sections without incomplete data, and what is missing because of that."""
+    """Return the sections with the incomplete ones set to None, and the data that is missing.
+
+    Args:
+        requested: Everything that was requested from AWS, as tuples of kind, region, filter type and value.
+        account: The id of the account that collected the snapshot.
+    """
     accounts = Accounts(row_of(sections, "snapshot"), account)
-    complete_sections = {**sections, **_with_unseen_interfaces(sections), **_with_owners_attachments(sections)}
+    complete_sections = {**sections, **_complete_virtual_interfaces(sections), **_deduplicate_attachments(sections)}
     holes = [*_hidden_associations(complete_sections, accounts), *_hidden_objects(sections, requested, accounts)]
     for hole in _incomplete_sections(complete_sections, requested, accounts):
         complete_sections[hole.kind] = None
@@ -46,7 +52,7 @@ def without_incomplete(
 
 
 def _hidden_objects(sections: Sections, requested: Collection[NeededObject], accounts: Accounts) -> list[MissingData]:
-    """The VPCs, gateways, route tables and members of groups that a path needs from accounts that were not read."""
+    """Return the needed VPCs, gateways, route tables and group members of accounts that were not read."""
     shown_ids = {text(row, key) for kind, key in _WAYPOINTS.items() for row in _rows(sections, kind)}
     ids_by_kind_and_owner: dict[tuple[NetworkKind, str], list[str]] = {}
     for kind, _, select_by, value in sorted(requested):
@@ -54,11 +60,17 @@ def _hidden_objects(sections: Sections, requested: Collection[NeededObject], acc
         has_unseen_members = select_by is SelectBy.BY_GROUP and accounts.hides_members(value)
         if (is_unseen or has_unseen_members) and (owner := accounts.hidden_owner(value)):
             ids_by_kind_and_owner.setdefault((kind, owner), []).append(value)
-    return [_hidden(kind, tuple(ids), owner, accounts) for (kind, owner), ids in ids_by_kind_and_owner.items()]
+    return [
+        _owned_by_unread_account(kind, tuple(ids), owner, accounts)
+        for (kind, owner), ids in ids_by_kind_and_owner.items()
+    ]
 
 
-def _with_unseen_interfaces(sections: Sections) -> dict[str, object]:
-    """The virtual interfaces; for those of other accounts, what their Direct Connect gateway shows of them."""
+def _complete_virtual_interfaces(sections: Sections) -> dict[str, object]:
+    """Return the section of virtual interfaces, extended by those of other accounts.
+
+    Of those, only what their Direct Connect gateway's attachments show is known.
+    """
     if sections[NetworkKind.VIRTUAL_INTERFACES] is None:
         return {}
     own_interfaces = _rows(sections, NetworkKind.VIRTUAL_INTERFACES)
@@ -75,8 +87,11 @@ def _with_unseen_interfaces(sections: Sections) -> dict[str, object]:
     return {NetworkKind.VIRTUAL_INTERFACES: [*own_interfaces, *foreign_interfaces]}
 
 
-def _with_owners_attachments(sections: Sections) -> dict[str, object]:
-    """The attachments; of one that two accounts have shown, the row that names its route table."""
+def _deduplicate_attachments(sections: Sections) -> dict[str, object]:
+    """Return the section of transit gateway attachments with one row for each attachment.
+
+    If two accounts returned an attachment, the row that names its route table is kept.
+    """
     if sections[NetworkKind.TRANSIT_ATTACHMENTS] is None:
         return {}
     rows_by_key: dict[tuple[str, str], JsonObject] = {}
@@ -88,22 +103,26 @@ def _with_owners_attachments(sections: Sections) -> dict[str, object]:
 
 
 def _hidden_associations(sections: Sections, accounts: Accounts) -> Iterator[MissingData]:
-    """Attachments without a route table at a gateway of an unread account: its owner may see one."""
+    """Yield the attachments that show no route table and whose gateway's account was not read.
+
+    The gateway's owner may see a route table.
+    """
     ids_by_owner: dict[str, list[str]] = {}
     for row in _rows(sections, NetworkKind.TRANSIT_ATTACHMENTS):
         owner = accounts.hidden_owner(text(row, "TransitGatewayId"))
         if owner and not row.get("Association"):
             ids_by_owner.setdefault(owner, []).append(text(row, "TransitGatewayAttachmentId"))
     for owner, ids in ids_by_owner.items():
-        yield _hidden(NetworkKind.TRANSIT_ATTACHMENTS, tuple(ids), owner, accounts)
+        yield _owned_by_unread_account(NetworkKind.TRANSIT_ATTACHMENTS, tuple(ids), owner, accounts)
 
 
 def _incomplete_sections(
     sections: Sections, requested: Collection[NeededObject], accounts: Accounts
 ) -> Iterator[MissingData]:
-    """Sections in which a missing object proves nothing: a route names a gateway that AWS does not show.
+    """Yield the sections that are incomplete because AWS does not show a gateway that is in use.
 
-    If the gateway's owner is known, the rules can tell what is hidden from what is missing.
+    That an object is missing from such a section proves nothing. A virtual private or transit gateway whose owner is
+    known does not count, because the rules can then tell hidden objects from missing ones.
     """
     for gateway_kind, section, key in (
         (NetworkKind.VPN_GATEWAYS, NetworkKind.VPN_GATEWAYS, "VpnGatewayId"),
@@ -115,7 +134,7 @@ def _incomplete_sections(
         } - shown_ids
         hidden_ids = {gateway_id for gateway_id in hidden_ids if not accounts.hidden_owner(gateway_id)}
         if hidden_ids and sections[gateway_kind] is not None and sections[section] is not None:
-            yield _missing(
+            yield _missing_data(
                 section, tuple(sorted(hidden_ids)), "a route names it, but AWS does not show it to this account"
             )
     associated_gateway_ids = {
@@ -131,12 +150,12 @@ def _incomplete_sections(
         return
     ids = tuple(sorted(hidden_gateway_ids))
     if owner := accounts.hidden_owner(ids[0]):
-        yield _hidden(NetworkKind.VIRTUAL_INTERFACES, ids, owner, accounts)
+        yield _owned_by_unread_account(NetworkKind.VIRTUAL_INTERFACES, ids, owner, accounts)
     else:
         why = (
             "the virtual interfaces of this gateway belong to another account, or are in regions that could not be read"
         )
-        yield _missing(NetworkKind.VIRTUAL_INTERFACES, ids, why)
+        yield _missing_data(NetworkKind.VIRTUAL_INTERFACES, ids, why)
 
 
 def _rows(sections: Sections, kind: NetworkKind) -> list[JsonObject]:
@@ -144,12 +163,12 @@ def _rows(sections: Sections, kind: NetworkKind) -> list[JsonObject]:
     return rows if isinstance(rows, list) else []
 
 
-def _hidden(kind: NetworkKind, values: tuple[str, ...], owner: str, accounts: Accounts) -> MissingData:
+def _owned_by_unread_account(kind: NetworkKind, values: tuple[str, ...], owner: str, accounts: Accounts) -> MissingData:
     why = f"it belongs to {unread_account(accounts, owner)}"
     return MissingData(
         kind=kind, region="", values=values, action="sts:AssumeRole", why=why, denied=False, account=owner
     )
 
 
-def _missing(kind: NetworkKind, values: tuple[str, ...], why: str) -> MissingData:
+def _missing_data(kind: NetworkKind, values: tuple[str, ...], why: str) -> MissingData:
     return MissingData(kind=kind, region="", values=values, action=ACTIONS[kind], why=why, denied=False)

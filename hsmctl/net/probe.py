@@ -1,7 +1,8 @@
-"""Test by connecting whether every client host reaches every HSM.
+"""Tests with real connections ("probes") whether each client host reaches each HSM.
 
-Results arrive one by one. If a client host does not answer, it is tried once, and all its probes fail with that error.
-Neither that host nor a silent HSM delays the others.
+The probes run in parallel and their results arrive one by one, so that neither a silent client host nor a silent HSM
+delays the others. A client host that does not answer is tried once, and all its probes fail with that error. The
+results are stored in the cluster's history, where `status` and the safety checks of plans read them.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class NetProbes(Service):
-    """Active probes; they change nothing."""
+    """Runs connection tests and stores their results. It changes nothing on hosts, HSMs or in AWS."""
 
     def probe(
         self,
@@ -63,22 +64,27 @@ class NetProbes(Service):
                     self._store(cluster_id, results)
 
     def _store(self, cluster_id: str, results: Sequence[tuple[ProbePair, Outcome[ProbeResult]]]) -> None:
+        """Store the results in the cluster's history, except those of other clusters' hosts."""
         history = self.connection.history
         now = self.clock.now()
         memory = recall_if_readable(history, cluster_id, now)
         names = [entry.name for entry in self.context.clients]
         hosts_of_others = {*names} - {*self.connection.host_names(cluster_id, names)}
-        own_results = [(pair, outcome) for pair, outcome in results if pair.client not in hosts_of_others]
-        remember(history, cluster_id, memory, list(probes_to_store(own_results, memory.observations, now)))
+        cluster_results = [(pair, outcome) for pair, outcome in results if pair.client not in hosts_of_others]
+        remember(history, cluster_id, memory, list(probes_to_store(cluster_results, memory.observations, now)))
 
     def recently_blocked(self, cluster_id: str) -> list[PastProbe]:
-        """Return the paths whose last test, not long ago, found them blocked."""
+        """Return the stored probes that are the latest of their path, recent, and blocked."""
         now = self.clock.now()
         probes = past_probes(recall_if_readable(self.connection.history, cluster_id, now).observations)
         return [probe for probe in probes if probe.verdict is NetVerdict.BLOCKED and now - probe.at <= RECENT]
 
     def remember_connection(self, cluster: Cluster, client: str, configured: Collection[str]) -> None:
-        """Store as a passed test that a client, configured with these addresses, has connected to every HSM."""
+        """Store a passed probe for each active HSM, because the client has connected to all of them.
+
+        Args:
+            configured: The HSM addresses in the client's configuration; they show whether it uses IPv4 or IPv6.
+        """
         if not self.connection.host_names(cluster, (client,)):
             return
         uses_ipv6 = any(":" in address for address in configured)
@@ -90,6 +96,7 @@ class NetProbes(Service):
         remember(history, cluster.cluster_id, memory, connections_to_store(client, addresses, now))
 
     def _prober(self, cluster_id: str) -> TlsProber:
+        """Return a prober that trusts this cluster's customer CA."""
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
 
         if not differs_by_cluster(self.context):
@@ -102,22 +109,25 @@ class NetProbes(Service):
     def _probe_by_channel(
         self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
-        """Return one probe for each pair."""
+        """Probe each client and target in parallel, through connections that the client host forwards."""
 
-        def work(pair: ProbePair) -> ProbeResult:
+        def probe_pair(pair: ProbePair) -> ProbeResult:
             return self._prober(cluster_id).probe(hosts[pair.client].host(), pair.target, deadline)
 
-        return each(_pairs(tuple(hosts), targets), work, clock=self.clock, deadline=deadline)
+        return each(_staggered_pairs(tuple(hosts), targets), probe_pair, clock=self.clock, deadline=deadline)
 
     def _probe_by_command(
         self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
-        """Yield one command for each client, because sshd limits the sessions of a connection."""
+        """Probe with a shell command on each client host, and yield a result for each target.
 
-        def work(client: str) -> tuple[ProbeResult, ...]:
+        One command covers all targets, because sshd limits the sessions of a connection.
+        """
+
+        def probe_from_client(client: str) -> tuple[ProbeResult, ...]:
             return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets, deadline)
 
-        for client, outcome in each(tuple(hosts), work, clock=self.clock, deadline=deadline):
+        for client, outcome in each(tuple(hosts), probe_from_client, clock=self.clock, deadline=deadline):
             for index, target in enumerate(targets):
                 if isinstance(outcome, Failed):
                     yield ProbePair(client, target), outcome
@@ -157,7 +167,7 @@ class _HostConnection:
             self._outcome.value.close()
 
 
-def _pairs(clients: Sequence[str], targets: Sequence[ProbeTarget]) -> tuple[ProbePair, ...]:
+def _staggered_pairs(clients: Sequence[str], targets: Sequence[ProbeTarget]) -> tuple[ProbePair, ...]:
     """Return all pairs, in an order that keeps many clients from connecting to one HSM at the same time."""
     return tuple(
         ProbePair(client, targets[(client_index + turn) % len(targets)])

@@ -1,4 +1,9 @@
-"""Choose the accounts to ask for an object: its owner if the context gives access to it, else whoever else sees it."""
+"""Chooses the AWS accounts to query for each resource of a network snapshot.
+
+AWS shows most resources only to their owner. So the owner is queried if the context gives access to it, and otherwise
+another account that can see the resource. `NetCollector` makes a new `QueryAccounts` for each round of queries, because
+each round reveals more owners. The "home" account is the context's own.
+"""
 
 from __future__ import annotations
 
@@ -16,48 +21,55 @@ MAX_SEARCHED_ACCOUNTS = 20
 """Most accounts to search for a client of which only the id is known."""
 
 _OWNER_ONLY = (NetworkKind.TRANSIT_ROUTES, NetworkKind.TRANSIT_PROPAGATIONS)
-"""No policy lets another account read these, not even if the transit gateway is shared with it."""
+"""The kinds that no policy lets another account read, even if the transit gateway is shared with it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class QueryAccounts:
-    """The choice for one round, from the answers so far."""
+    """Chooses the accounts for one round of queries, from the snapshot so far."""
 
     snapshot: Snapshot
     context: Context
     client_ids: Collection[str]
+    """The AWS ids or addresses of the clients, and the ids of their VPCs."""
     requested: Collection[NeededObject]
+    """The objects that earlier rounds requested."""
 
     def for_object(self, needed: NeededObject) -> set[str]:
-        """The accounts to ask; none if the object is known already, or if nobody who can be asked sees it."""
+        """Return the ids of the accounts to query for an object.
+
+        The set is empty if the object is known already, or if no accessible account can see it.
+        """
         kind, _, select_by, value = needed
         accounts = self.snapshot.accounts
         if not self.context.accounts and kind not in _OWNER_ONLY:
             return {accounts.home}
         if select_by is SelectBy.ALL:
-            return self._usable(self._direct_connect_owners) or {accounts.home}
+            return self._filter_readable(self._direct_connect_owners) or {accounts.home}
         if select_by is SelectBy.BY_ADDRESS:
-            return self._usable(self._address_owners(value)) or {accounts.home}
+            return self._filter_readable(self._address_owners(value)) or {accounts.home}
         if self._is_known(needed):
             return set()
         owner = accounts.stated_owner(value)
         if owner and kind in _OWNER_ONLY:
-            return self._usable([owner])
+            return self._filter_readable([owner])
         if kind is NetworkKind.SECURITY_GROUPS and owner not in accounts.read:
             # The owner of a shared VPC sees the groups of its participants, which saves opening their accounts.
             vpc_owners = accounts.viewers_of(value) & accounts.read
             if vpc_owners:
                 return set(vpc_owners)
-        chosen = self._usable([owner]) or self._usable(accounts.viewers_of(value))
-        if accounts.home in chosen and value.startswith("vpc-"):  # other participants would show no more of it
+        readable_accounts = self._filter_readable([owner]) or self._filter_readable(accounts.viewers_of(value))
+        if accounts.home in readable_accounts and value.startswith(
+            "vpc-"
+        ):  # other participants would show no more of it
             return {accounts.home}
-        if chosen:
-            return chosen
+        if readable_accounts:
+            return readable_accounts
         if self._is_missing_client(needed):
             return {accounts.home, *self._searched_accounts}
         return {accounts.home}
 
-    def _usable(self, candidates: Iterable[str]) -> set[str]:
+    def _filter_readable(self, candidates: Iterable[str]) -> set[str]:
         return {account for account in candidates if self._can_read(account)}
 
     def _can_read(self, account: str) -> bool:
@@ -67,7 +79,10 @@ class QueryAccounts:
         return account not in accounts.failures and self.context.access_to(account) is not None
 
     def _is_known(self, needed: NeededObject) -> bool:
-        """Whether it is an interface or a group that the owner of a shared VPC has shown already."""
+        """Return whether the object is an interface or security group that the snapshot already has.
+
+        The owner of a shared VPC sees those of its participants, whose accounts then need not be queried.
+        """
         kind, _, select_by, value = needed
         if needed not in self.requested:
             return False
@@ -77,7 +92,7 @@ class QueryAccounts:
         return kind is NetworkKind.INTERFACES and by_name and self.snapshot.interface_named(value) is not None
 
     def _is_missing_client(self, needed: NeededObject) -> bool:
-        """Whether the context's own account was asked for a client, and does not have it."""
+        """Return whether the object is a client that the home account was asked for and does not have."""
         *_, value = needed
         if value not in self.client_ids or needed not in self.requested:
             return False
@@ -85,7 +100,10 @@ class QueryAccounts:
 
     @cached_property
     def _searched_accounts(self) -> list[str]:
-        """Those that the context lists, then the owners of the VPCs that the HSMs' routes lead to."""
+        """The accessible accounts in which to search for a missing client.
+
+        Those that the context lists come first, then the owners of the VPCs that the HSMs' routes lead to.
+        """
         candidates = dict.fromkeys((*self.context.accounts, *self.snapshot.accounts.neighbors))
         with_access = [account for account in candidates if self.context.access_to(account)]
         return [account for account in with_access[:MAX_SEARCHED_ACCOUNTS] if self._can_read(account)]
@@ -96,7 +114,10 @@ class QueryAccounts:
 
     @cached_property
     def _direct_connect_owners(self) -> set[str]:
-        """Direct Connect cannot filter its lists, so they are read wherever the path has a gateway or an interface."""
+        """The accounts that own a gateway or a virtual interface on a Direct Connect path.
+
+        Direct Connect cannot filter its lists, so they are read in each of these accounts.
+        """
         accounts = self.snapshot.accounts
         gateway_kinds = (NetworkKind.DX_ASSOCIATIONS, NetworkKind.DX_GATEWAYS)
         gateway_ids = {value for kind, _, _, value in self.requested if kind in gateway_kinds}

@@ -1,1 +1,1 @@
-"""The commands of net."""
+"""The `hsmctl net` commands and the code that formats their output."""

@@ -1,4 +1,8 @@
-"""`net collect`: save the AWS network configuration between clients and HSMs to a file, without secrets."""
+"""`net collect`: save the AWS network configuration between clients and HSMs to a file, without secrets.
+
+The other `net` commands read that snapshot file with `--from-snapshot`. The output of this command is a summary of the
+file, with a table of the data that could not be read ("holes").
+"""
 
 from __future__ import annotations
 
@@ -31,17 +35,17 @@ _SNAPSHOT = FileKind(earlier=rb'\{.*"_collection":', mode=0o600, makes_folder=Tr
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HoleRow:
-    """Something that could not be read."""
+    """Network data that could not be read."""
 
     kind: str
     region: str | None
     ids: tuple[str, ...]
     action: str
-    """The IAM action it needs."""
+    """The IAM action that is needed to read the data."""
     why: str
     denied: bool
     account: str | None
-    """The account that hides it, if that is the reason."""
+    """The id of the account that owns the data, if that is why it is missing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,9 +104,9 @@ def collect(
 
     -o names the file here; to choose the output format, put -o before the noun: hsmctl -o json net collect.
     """
-    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, hsm=hsm, ports=ports, family=family)
-    target_cluster = options.cluster_of(session, question)
-    ends, _ = options.endpoints_of(session, target_cluster, question)
+    net_options = options.NetOptions(cluster=cluster, typed_clients=typed_clients, hsm=hsm, ports=ports, family=family)
+    target_cluster = options.cluster_of(session, net_options)
+    ends, _ = options.endpoints_of(session, target_cluster, net_options)
     if exposure and not ends.clients:
         why = "a snapshot names one, and none is given or registered"
         raise UsageError(
@@ -117,9 +121,9 @@ def collect(
         )
     if exposure:
         collector = session.connection.use(NetCollector)
-        collection = collector.collect_exposure(ends, port=question.first_port, hsm_id=hsm)
+        collection = collector.collect_exposure(ends, port=net_options.first_port, hsm_id=hsm)
     else:
-        collection = options.collect_snapshot(session, ends, question)
+        collection = options.collect_snapshot(session, ends, net_options)
     write_output(file, _SNAPSHOT, json.dumps(collection.document, indent=1).encode() + b"\n")
     code = ExitCode.PARTIAL if collection.holes else ExitCode.OK
     return session.show(COLLECT, _document(file, collection), region=target_cluster.region, code=code)
@@ -135,11 +139,11 @@ def _document(file: Path, collection: Collection) -> NetCollected:
         oldest=collection.oldest,
         newest=collection.newest,
         consistent=collection.consistent,
-        unreadable=tuple(map(_row, collection.holes)),
+        unreadable=tuple(map(_hole_row, collection.holes)),
     )
 
 
-def _row(hole: MissingData) -> HoleRow:
+def _hole_row(hole: MissingData) -> HoleRow:
     return HoleRow(
         kind=hole.kind.value,
         region=hole.region or None,
@@ -159,11 +163,11 @@ def _lines(document: NetCollected, page: Page) -> Iterator[str]:
         yield f"{Mark.ATTENTION.glyph} some data was read more than 30 s apart; if it was changing, run this again"
     if document.unreadable:
         yield ""
-        yield from _holes(document, page)
+        yield from _unreadable_table(document, page)
         yield from dict.fromkeys("  next: " + access_hint(row.account) for row in document.unreadable if row.account)
 
 
-def _holes(document: NetCollected, page: Page) -> list[str]:
+def _unreadable_table(document: NetCollected, page: Page) -> list[str]:
     def reason(row: HoleRow) -> str:
         if row.denied and not page.wide:
             return "denied"

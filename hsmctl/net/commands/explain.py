@@ -1,4 +1,9 @@
-"""`net explain`: which clients can reach which HSMs; for each blocked path where, why and how to fix it."""
+"""`net explain`: show which clients can reach which HSMs, and where and why a path is blocked.
+
+The command analyzes a snapshot of the AWS network configuration and sends no packets. Each combination of client, HSM,
+port and address family is a "pair" with its own verdict and findings. The text output draws one path for each cause of
+failure, with its fix; `_monitoring_result` serves monitoring formats such as Nagios.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,7 @@ from hsmctl.net.explain import explain as explained
 from hsmctl.net.rules.finding import WORST_FIRST, FindingCode, NetVerdict, summary
 
 _MAX_DRAWN = 10
-"""Most kinds of problems to draw below the table; the rest is counted."""
+"""The maximum number of causes whose path is drawn below the table; further paths are only counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +42,7 @@ class NetExplained:
     verdict: str
     """The worst verdict."""
     says: str
+    """The result as a sentence for people."""
     exit: int
     pairs: tuple[PairRow, ...]
     asked: PairRow | None
@@ -72,7 +78,7 @@ def explain(
 
     It reads the AWS configuration and sends no packets. To test real connections use `net probe`.
     """
-    question = options.NetOptions(
+    net_options = options.NetOptions(
         cluster=cluster,
         typed_clients=typed_clients,
         hsm=hsm,
@@ -80,16 +86,19 @@ def explain(
         family=family,
         file=from_snapshot,
     )
-    loaded = options.load_inquiry(session, question)
+    loaded = options.load_inquiry(session, net_options)
     report = explained(loaded.inquiry)
     answer = document(report, loaded.names)
     if loaded.cluster:
-        answer = replace(answer, pairs=tuple(_with_admissions(session, loaded.cluster, answer.pairs)))
+        answer = replace(answer, pairs=tuple(_add_hsmctl_fixes(session, loaded.cluster, answer.pairs)))
     return loaded.show(session, EXPLAIN, answer, report.exit_code)
 
 
-def _with_admissions(session: Session, cluster: Cluster, rows: Sequence[PairRow]) -> Iterator[PairRow]:
-    """Add hsmctl's own plan to the rows of a context's host that the cluster's security group does not allow."""
+def _add_hsmctl_fixes(session: Session, cluster: Cluster, rows: Sequence[PairRow]) -> Iterator[PairRow]:
+    """Yield the rows, adding advice where the HSMs' security group does not allow a registered client.
+
+    The advice is a caution and the hsmctl command that allows the client, where either applies.
+    """
     admissions: dict[str, tuple[str, str]] = {}
     for row in rows:
         findings = list(row.findings)
@@ -103,7 +112,11 @@ def _with_admissions(session: Session, cluster: Cluster, rows: Sequence[PairRow]
 
 
 def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
-    """Convert the report for output."""
+    """Convert the report to the command's output document.
+
+    Args:
+        names: The registered names of clients, by their id or address in AWS.
+    """
     verdicts = [pair.verdict for pair in report.pairs]
     selected_row = None
     if report.asked:
@@ -159,7 +172,10 @@ def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
 
 
 def _group_by_cause(rows: Sequence[PairRow]) -> list[list[PairRow]]:
-    """Group rows that need the same fix, with those of the same clients that need it for another subnet."""
+    """Group the rows that need the same fix.
+
+    Groups with the same clients and finding codes are merged: they need that kind of fix for different subnets.
+    """
     groups: dict[object, list[PairRow]] = {}
     for row in rows:
         groups.setdefault(needed_fix(row), []).append(row)
@@ -178,13 +194,13 @@ def _not_reachable(rows: Sequence[PairRow]) -> list[PairRow]:
     return sorted(unreachable, key=lambda row: order.index(NetVerdict(row.verdict)))
 
 
-def _name(row: PairRow) -> str:
+def _pair_name(row: PairRow) -> str:
     return f"{row.called} {row.hsm} {row.port}"
 
 
 def _check(document: NetExplained) -> Check:
     unreachable = _not_reachable(document.pairs)
-    problems = [f"{row.called} to {row.hsm} tcp/{row.port} {_codes(row)}" for row in unreachable]
+    problems = [f"{row.called} to {row.hsm} tcp/{row.port} {_deciding_codes(row)}" for row in unreachable]
     counts = Counter(row.verdict for row in document.pairs)
     return Check(
         level=NetVerdict(document.verdict).level,
@@ -194,7 +210,7 @@ def _check(document: NetExplained) -> Check:
     )
 
 
-def _codes(row: PairRow) -> str:
+def _deciding_codes(row: PairRow) -> str:
     return "+".join(dict.fromkeys(finding.code for finding in row.deciding))
 
 
@@ -210,7 +226,7 @@ EXPLAIN: View[NetExplained] = View(
     schema="net.explain@1",
     document=NetExplained,
     lines=_lines,
-    names=lambda document: dict.fromkeys(map(_name, _not_reachable(document.pairs))),
+    names=lambda document: dict.fromkeys(map(_pair_name, _not_reachable(document.pairs))),
     items=lambda document: document.pairs,
     check=_check,
 )

@@ -1,4 +1,9 @@
-"""`net exposure`: unregistered sources that can reach the HSMs; each of them could zeroize an HSM."""
+"""`net exposure`: list the sources that can reach the HSMs but are not registered clients.
+
+A source is a network interface or an address range that the HSMs' security groups allow. Each one is a risk, because it
+could zeroize an HSM. The command analyzes a snapshot of the AWS network configuration, read from AWS or from a file; a
+"gap" is something that the analysis could not check.
+"""
 
 from __future__ import annotations
 
@@ -45,12 +50,12 @@ class SourceRow:
     """A source that is not a registered client."""
 
     kind: str
-    """range or interface."""
+    """Either "range" (of addresses) or "interface"."""
     name: str
     place: str | None
     """The subnet, or null outside AWS."""
     instance_id: str | None
-    """Of an interface that is attached to an instance."""
+    """The instance that the interface is attached to, if any."""
     address: str | None
     """The primary address of an interface."""
     verdict: str
@@ -72,6 +77,7 @@ class NetExposure:
     verdict: str
     """exposed, unknown or closed."""
     says: str
+    """The result as a sentence for people."""
     exit: int
     registered: tuple[str, ...]
     sources: tuple[SourceRow, ...]
@@ -109,12 +115,12 @@ def exposure(
 
     With --from-snapshot, the clients in the file count as registered.
     """
-    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, ports=ports, file=from_snapshot)
+    net_options = options.NetOptions(cluster=cluster, typed_clients=typed_clients, ports=ports, file=from_snapshot)
     if from_snapshot:
-        loaded, members_known = _from_file(question)
+        loaded, members_known = _from_file(net_options)
     else:
-        session.end_if_parked(session, options.cluster_of(session, question))
-        loaded, members_known = _from_aws(session, question)
+        session.end_if_parked(session, options.cluster_of(session, net_options))
+        loaded, members_known = _from_aws(session, net_options)
     inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
     exposed = find_exposure(inquiry.snapshot, registered, ports or tuple(PORTS), members_known=members_known)
@@ -123,10 +129,11 @@ def exposure(
 
 
 def reaching(session: Session, cluster: str) -> tuple[str, ...]:
-    """Name the unregistered sources that the network configuration lets reach the HSMs, and what is unknown.
+    """Return the names of the unregistered sources that the network configuration lets reach the HSMs.
 
-    Raises:
-        HsmctlError: the network cannot be read.
+    If something could not be checked, a sentence about the first such gap and a count of the others follow the names.
+
+    Raises HsmctlError if the network cannot be read.
     """
     loaded, members_known = _from_aws(
         session, options.NetOptions(cluster=cluster, typed_clients=(), ports=None, file=None)
@@ -141,24 +148,28 @@ def reaching(session: Session, cluster: str) -> tuple[str, ...]:
     return *sources, *gaps
 
 
-def _from_file(question: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
-    """Read the file. If hsmctl made it, it says whether all members of the security groups are in it; else they are."""
-    document = options.read_json(question.file or Path())
+def _from_file(net_options: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
+    """Load a snapshot file; also return whether it lists all members of the allowed security groups.
+
+    A file that hsmctl collected records this itself. Any other file is assumed to list them all.
+    """
+    document = options.read_json(net_options.file or Path())
     loaded = options.LoadedInquiry(inquiry=load(document))
-    clients = (*loaded.inquiry.clients, *map(named_client, question.typed_clients))
+    clients = (*loaded.inquiry.clients, *map(named_client, net_options.typed_clients))
     provenance = row_of(document, "document").row("snapshot").row("_collection")
     loaded = options.with_clients(loaded, clients)
     if not provenance.value:
         return loaded, True
     registered = Registered(clients=clients, hsms=loaded.inquiry.hsms)
-    if admits_group_of_unknown_owner(loaded.inquiry.snapshot, registered, question.ports or tuple(PORTS)):
+    if admits_group_of_unknown_owner(loaded.inquiry.snapshot, registered, net_options.ports or tuple(PORTS)):
         return loaded, False
     return loaded, provenance.flag("members") is True
 
 
-def _from_aws(session: Session, question: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
-    cluster = options.cluster_of(session, question)
-    ends, names = options.endpoints_of(session, cluster, options.NetOptions(), also=question.typed_clients)
+def _from_aws(session: Session, net_options: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
+    """Collect a snapshot; also return True, because it includes the members of the allowed security groups."""
+    cluster = options.cluster_of(session, net_options)
+    ends, names = options.endpoints_of(session, cluster, options.NetOptions(), also=net_options.typed_clients)
     collection = session.connection.use(NetCollector).collect_exposure(ends)
     inquiry = Inquiry(
         snapshot=collection.snapshot,
@@ -263,16 +274,16 @@ def _why_cell(row: SourceRow) -> str:
     return row.why.sentence if row.why else ""
 
 
-def _check(document: NetExposure) -> Check:
+def _monitoring_result(document: NetExposure) -> Check:
     return Check(
         level=ExposureVerdict(document.verdict).level,
         says=monitoring_line(document.says, [row.name for row in document.sources]),
         figures={"sources": len(document.sources), "unknown": len(document.unknown)},
-        cases=[*map(_case, document.sources), *map(_gap_case, document.unknown)],
+        cases=[*map(_monitoring_case, document.sources), *map(_gap_case, document.unknown)],
     )
 
 
-def _case(row: SourceRow) -> Case:
+def _monitoring_case(row: SourceRow) -> Case:
     says = f"reaches {', '.join(row.hsms)} on {', '.join(map(str, row.ports))}\nrules: {row.fix}"
     return Case(
         labels={"source": row.name, "place": row.place or ""}, level=ExposureVerdict(row.verdict).level, says=says
@@ -289,7 +300,7 @@ EXPOSURE: View[NetExposure] = View(
     lines=_lines,
     names=lambda document: dict.fromkeys(row.name for row in document.sources),
     items=lambda document: document.sources,
-    check=_check,
+    check=_monitoring_result,
 )
 
 verbs = (exposure,)

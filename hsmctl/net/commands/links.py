@@ -1,4 +1,9 @@
-"""`net links`: the peerings, VPN tunnels and Direct Connect interfaces that clients depend on, and their health."""
+"""`net links`: show the health of the network links that clients depend on to reach the HSMs.
+
+A link is a VPC peering, a transit gateway peering, a VPN tunnel or a Direct Connect virtual interface. The links and
+their state come from a snapshot of the AWS network configuration. Their history of the last day comes from CloudWatch,
+and is left out when the snapshot is read from a file.
+"""
 
 from __future__ import annotations
 
@@ -50,13 +55,13 @@ class LinkRow:
     why: str | None
     """Why it is not up, or which route it lacks."""
     since: datetime | None
-    """Null if AWS does not say, and CloudWatch shows no change in the last day."""
+    """When the link entered its state. Null if AWS does not say and CloudWatch shows no change in the last day."""
     in_use: bool
     """Whether it carries the traffic; a link that is up and not in use is a backup."""
     takes_over: tuple[str, ...]
-    """The links that carry the traffic without it."""
+    """The links that carry the traffic if this one fails."""
     last_day: LinkHistory | None
-    """Null for peerings, and if CloudWatch has no samples or was not read."""
+    """The link's history. Null for peerings, and if CloudWatch has no samples or was not read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +79,7 @@ class NetLinks:
     verdict: str
     """blocked if a client has no working link, degraded if a link is down; else unknown or reachable."""
     says: str
+    """The result as a sentence for people."""
     exit: int
     links: tuple[LinkRow, ...]
     unknown: tuple[UnknownLinks, ...]
@@ -95,16 +101,16 @@ def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ..
 
     Each has its state, its last day from CloudWatch, and the links that take over if it fails.
     """
-    question = options.NetOptions(cluster=cluster, typed_clients=typed_clients, file=from_snapshot)
-    loaded = options.load_inquiry(session, question)
+    net_options = options.NetOptions(cluster=cluster, typed_clients=typed_clients, file=from_snapshot)
+    loaded = options.load_inquiry(session, net_options)
     pairs = explain(loaded.inquiry).pairs
     links_by_client = {}
     unknown = []
-    for client, own_links in client_links(loaded.inquiry, pairs).items():
+    for client, links_of_client in client_links(loaded.inquiry, pairs).items():
         name = loaded.names.get(client, client)
-        links_by_client[name] = own_links
+        links_by_client[name] = links_of_client
         finding = why_no_links([pair for pair in pairs if pair.client == client])
-        if finding and not own_links:
+        if finding and not links_of_client:
             unknown.append(UnknownLinks(client=name, why=finding_row(finding)))
     accounts = loaded.inquiry.snapshot.accounts
     histories = Histories()
@@ -118,8 +124,8 @@ def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ..
 
 def _rows(links_by_client: Mapping[str, Sequence[Link]], histories: Histories, accounts: Accounts) -> list[LinkRow]:
     clients_by_link: dict[Link, list[str]] = {}
-    for client, own_links in links_by_client.items():
-        for link in own_links:
+    for client, links_of_client in links_by_client.items():
+        for link in links_of_client:
             clients_by_link.setdefault(link, []).append(client)
     return [
         LinkRow(
@@ -144,7 +150,7 @@ def _rows(links_by_client: Mapping[str, Sequence[Link]], histories: Histories, a
 def _document(
     links_by_client: Mapping[str, Sequence[Link]], rows: Sequence[LinkRow], unknown: Sequence[UnknownLinks]
 ) -> NetLinks:
-    verdicts = {client: links_verdict(own_links) for client, own_links in links_by_client.items()}
+    verdicts = {client: links_verdict(links_of_client) for client, links_of_client in links_by_client.items()}
     verdicts |= {entry.client: NetVerdict.UNKNOWN for entry in unknown}
     verdict = NetVerdict(worst(list(verdicts.values())))
     all_links = counted(len({row.name for row in rows}), "link")
@@ -187,7 +193,7 @@ def _lines(document: NetLinks, page: Page) -> Iterator[str]:
         yield from advice_lines("  next: ", entry.why.fix)
 
 
-def _hours(row: LinkRow) -> str:
+def _hourly_marks(row: LinkRow) -> str:
     if row.last_day is None:
         return ""
     return "".join(state.mark.glyph for state in row.last_day.hours)
@@ -201,23 +207,23 @@ _COLUMNS: tuple[Column[LinkRow], ...] = (
     Column(title="STATE", cell=lambda row: usage(LinkState(row.state), in_use=row.in_use, lacks_route=row.lacks_route)),
     Column(title="SINCE", cell=lambda row: instant(row.since)),
     Column(title="LAST DAY", cell=lambda row: day_summary(row.last_day)),
-    Column(title="BY HOUR", cell=_hours, wide=True),
+    Column(title="BY HOUR", cell=_hourly_marks, wide=True),
     Column(title="TAKES OVER", cell=lambda row: " ".join(row.takes_over) or "nothing", shrinks=True),
     Column(title="CLIENTS", cell=lambda row: " ".join(row.clients), shrinks=True),
 )
 
 
-def _check(document: NetLinks) -> Check:
+def _monitoring_result(document: NetLinks) -> Check:
     states = [row.state for row in document.links]
     return Check(
         level=NetVerdict(document.verdict).level,
         says=monitoring_line(document.says, [row.name for row in document.links if row.why]),
         figures={"links": len(states), **{state.value: states.count(state) for state in LinkState}},
-        cases=[*map(_case, document.links), *map(_unknown_case, document.unknown)],
+        cases=[*map(_monitoring_case, document.links), *map(_unknown_case, document.unknown)],
     )
 
 
-def _case(row: LinkRow) -> Case:
+def _monitoring_case(row: LinkRow) -> Case:
     level = LinkState(row.state).level
     if row.state == LinkState.DOWN or row.lacks_route:
         level = Level.WARNING if row.takes_over else Level.CRITICAL
@@ -234,7 +240,7 @@ LINKS: View[NetLinks] = View(
     lines=_lines,
     names=lambda document: dict.fromkeys(row.name for row in document.links),
     items=lambda document: document.links,
-    check=_check,
+    check=_monitoring_result,
 )
 
 verbs = (links,)

@@ -1,4 +1,8 @@
-"""Table of clients and HSMs: worst rows first, ports with equal results in one row, many good rows only counted."""
+"""Formats the table of `net explain`, with a row for each client and a column for each HSM.
+
+The input has one `PairRow` for each client, HSM, port and address family. The worst rows come first, and ports with
+equal results share a row. If many rows have no problem, some of them are only counted.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +17,20 @@ from hsmctl.net.rules.acl import port_text, union
 from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict
 
 _MAX_COLUMNS = 12
-"""Most HSMs that get a column each."""
+"""The maximum number of HSMs that get a column each; more HSMs share one column."""
 _MAX_GOOD_ROWS = 12
-"""Most rows without a problem to show."""
+"""Rows without a problem are shown only until the table has this many rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class _MatrixRow:
-    """A client on ports with equal results, and the verdict for each HSM."""
+    """One row of the table: a client, the ports on which its results are equal, and the verdicts."""
 
     client: str
     ports: tuple[int, ...]
     family: int
     cells: Mapping[str, str]
+    """The verdict by HSM id."""
 
     @property
     def verdict(self) -> str:
@@ -37,12 +42,12 @@ class _MatrixRow:
 
 
 def worst(verdicts: Sequence[str]) -> str:
-    """The worst verdict."""
+    """Return the worst of the verdicts, of which there must be at least one."""
     return next(str(verdict) for verdict in WORST_FIRST if verdict in verdicts)
 
 
 def matrix(rows: Sequence[PairRow], page: Page) -> Iterator[str]:
-    """One row per client and one numbered column per HSM, then a list of the numbers."""
+    """Yield the table, with a numbered column for each HSM, and then a legend of the numbers."""
     hsms = list(dict.fromkeys(row.hsm for row in rows))
     lines = sorted(_matrix_rows(rows), key=lambda line: WORST_FIRST.index(NetVerdict(line.verdict)))
     problem_count = sum(line.verdict != NetVerdict.REACHABLE for line in lines)
@@ -66,7 +71,7 @@ def matrix(rows: Sequence[PairRow], page: Page) -> Iterator[str]:
 
 
 def _matrix_rows(rows: Sequence[PairRow]) -> list[_MatrixRow]:
-    """Rows in the order of the clients."""
+    """Return the rows of the table in the order of the clients, merging ports with equal results."""
     cells: dict[tuple[str, int, int], dict[str, str]] = {}
     for row in rows:
         line = cells.setdefault((row.called, row.family, row.port), {})
@@ -86,7 +91,7 @@ def _column(number: int, hsm: str) -> Column[_MatrixRow]:
 
 
 def _joined_column(hsms: Sequence[str]) -> Column[_MatrixRow]:
-    """One character per HSM, in groups of eight, if there are many."""
+    """Return one column for many HSMs, with one character for each HSM in groups of eight."""
 
     def cell(line: _MatrixRow) -> str:
         signs = [_symbol(line, hsm) or " " for hsm in hsms]
@@ -102,7 +107,7 @@ def _symbol(line: _MatrixRow, hsm: str) -> str:
 
 
 def _legend(hsms: Sequence[str], rows: Sequence[PairRow], *, list_all: bool) -> Iterator[str]:
-    """Numbers and ids of the HSMs; of many HSMs, only those that some client cannot reach."""
+    """Yield the number and id of each HSM; without `list_all`, only of those that a client cannot reach."""
     unreachable_hsms = {row.hsm for row in rows if row.verdict != NetVerdict.REACHABLE}
     listed_hsms = [(number, hsm) for number, hsm in enumerate(hsms, 1) if list_all or hsm in unreachable_hsms]
     yield from (f"{number:>4}  {hsm}" for number, hsm in listed_hsms)

@@ -1,15 +1,15 @@
-"""The one line that a check of the network gives a monitoring system."""
+"""Formats the one-line result that the `net` checks give a monitoring system such as Nagios."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 _MAX_NAMED = 3
-"""Most problems to name; the rest is counted."""
+"""The maximum number of problems to name; the rest are only counted."""
 
 
 def monitoring_line(summary: str, problems: Sequence[str]) -> str:
-    """The summary, followed by the first problems."""
+    """Return the summary, followed by the first problems and a count of the rest."""
     if not problems:
         return summary
     parts = list(problems[:_MAX_NAMED])

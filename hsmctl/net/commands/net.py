@@ -1,4 +1,7 @@
-"""`net`: check whether clients can reach the HSMs; each command has its own module."""
+"""Declares the command group `hsmctl net`, which checks whether clients can reach the HSMs.
+
+Each command has its own module, which is imported only when it is needed.
+"""
 
 from __future__ import annotations
 

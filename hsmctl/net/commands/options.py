@@ -1,4 +1,8 @@
-"""Options of the `net` commands, the clients they name, and the snapshot from AWS or a file."""
+"""Defines the options that the `net` commands share, and loads the data that those options select.
+
+A command collects its options in `NetOptions` and calls `load_inquiry`. The result is an `Inquiry`: a snapshot of the
+AWS network configuration, read from AWS or from a file, with the clients, HSMs and ports to check in it.
+"""
 
 from __future__ import annotations
 
@@ -34,12 +38,15 @@ _INVALID_PORTS = f"an HSM has ports {PORTS[0]} to {PORTS[-1]}: write 2223 or 222
 
 
 class PortsType(click.ParamType[tuple[int, ...]]):
-    """Ports of an HSM: 2223, 2223-2225 or 2223,2225; HSMs have no others (`host.rules.probe.PORTS`)."""
+    """The type of `--port`: 2223, 2223-2225 or 2223,2225.
+
+    Only the ports of an HSM are accepted (`host.rules.probe.PORTS`).
+    """
 
     name = "ports"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> tuple[int, ...]:
-        """Return the ports in their order."""
+        """Return the ports in the order typed, without duplicates."""
         ports: list[int] = []
         for part in str(value).split(","):
             match = re.fullmatch(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", part)
@@ -85,25 +92,27 @@ class NetOptions:
 
     cluster: str | None = None
     typed_clients: tuple[str, ...] = ()
+    """The values of `--client`: registered names, AWS ids, addresses or address ranges."""
     hsm: str | None = None
     ports: tuple[int, ...] | None = None
     family: str | None = None
     file: Path | None = None
+    """The snapshot file of `--from-snapshot`; None to read AWS."""
 
     @property
     def first_port(self) -> int:
-        """Return the port that a snapshot selects."""
+        """The first port that was typed, or the default port; a collected snapshot records it."""
         return (self.ports or PORTS)[0]
 
     @property
     def families(self) -> tuple[int, ...] | None:
-        """Return the address families that were asked for."""
+        """The IP versions that `--family` selects; None if it was not given."""
         return {"4": (4,), "6": (6,), "both": (4, 6)}.get(self.family or "")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadedInquiry:
-    """A question with its snapshot."""
+    """An inquiry (a snapshot and what to check in it), with what a command needs to show the result."""
 
     inquiry: Inquiry
     names: Mapping[str, str] = field(default_factory=dict)
@@ -112,34 +121,35 @@ class LoadedInquiry:
     """Region that was read; None for a snapshot file."""
     warnings: tuple[str, ...] = ()
     cluster: Cluster | None = None
+    """The cluster as AWS describes it, if `load_inquiry` read AWS; otherwise None."""
 
     def show(self, session: Session, view: View[T], document: T, code: int) -> int:
-        """Write the answer; for a snapshot file it names no account and region."""
+        """Print the document and return the exit code. For a snapshot file, no account or region is named."""
         if self.region is None:
             return session.show_local(view, document, code=code, warnings=self.warnings)
         return session.show(view, document, region=self.region, warnings=self.warnings, code=code)
 
 
-def load_inquiry(session: Session, question: NetOptions) -> LoadedInquiry:
+def load_inquiry(session: Session, net_options: NetOptions) -> LoadedInquiry:
     """Read the snapshot and apply the options.
 
     Raises:
         UsageError: the file is not a snapshot, or a client is not valid.
         Conflict: there is no such HSM.
     """
-    if question.file:
-        loaded = from_file(question)
+    if net_options.file:
+        loaded = from_file(net_options)
     else:
-        loaded = _from_aws(session, question)
-    return replace(loaded, inquiry=_with_options(loaded.inquiry, question))
+        loaded = _from_aws(session, net_options)
+    return replace(loaded, inquiry=_apply_options(loaded.inquiry, net_options))
 
 
-def from_file(question: NetOptions) -> LoadedInquiry:
+def from_file(net_options: NetOptions) -> LoadedInquiry:
     """Read a snapshot file; its own clients are used unless others were typed."""
-    inquiry = load(read_json(question.file or Path()))
-    if not question.typed_clients:
+    inquiry = load(read_json(net_options.file or Path()))
+    if not net_options.typed_clients:
         return LoadedInquiry(inquiry=inquiry)
-    clients = tuple(map(named_client, question.typed_clients))
+    clients = tuple(map(named_client, net_options.typed_clients))
     collected_names = {client.name for client in inquiry.clients}
     other_names = [client.name for client in clients if client.name not in collected_names]
     warnings: tuple[str, ...] = ()
@@ -149,7 +159,7 @@ def from_file(question: NetOptions) -> LoadedInquiry:
 
 
 def with_clients(loaded: LoadedInquiry, clients: tuple[Client, ...]) -> LoadedInquiry:
-    """Return the same question about other clients."""
+    """Return a copy of the inquiry that checks these clients instead of its own."""
     return replace(loaded, inquiry=replace(loaded.inquiry, clients=clients))
 
 
@@ -177,50 +187,57 @@ def read_json(file: Path) -> object:
     return document
 
 
-def collect_snapshot(session: Session, ends: Endpoints, question: NetOptions) -> Collection:
+def collect_snapshot(session: Session, ends: Endpoints, net_options: NetOptions) -> Collection:
     """Read the network between these clients and HSMs from AWS."""
     collector = session.connection.use(NetCollector)
-    return collector.collect(ends, port=question.first_port, hsm_id=question.hsm)
+    return collector.collect(ends, port=net_options.first_port, hsm_id=net_options.hsm)
 
 
 def endpoints_of(
-    session: Session, cluster: Cluster, question: NetOptions, also: Sequence[str] = ()
+    session: Session, cluster: Cluster, net_options: NetOptions, also: Sequence[str] = ()
 ) -> tuple[Endpoints, Mapping[str, str]]:
-    """Return the cluster with the clients that were typed or are registered, and the registered names."""
+    """Return the cluster and clients to check, and the clients' registered names by AWS id or address.
+
+    The clients are those that were typed, or else the cluster's registered clients that have a `source`.
+
+    Args:
+        also: Further clients to add to them, in the form of `--client`.
+    """
     entries = session.connection.context.clients
-    typed_clients = question.typed_clients or [
+    typed_clients = net_options.typed_clients or [
         entry.name for entry in session.connection.use(ExpectedClients).entries(cluster) if entry.source
     ]
-    clients = tuple(_client(word, entries) for word in (*typed_clients, *also))
+    clients = tuple(_resolve_client(word, entries) for word in (*typed_clients, *also))
     client_families = dict.fromkeys(family for client in clients for family in client.families or (4,))
     names = {entry.source: entry.name for entry in entries if entry.source}
-    with_present_hsms = without_absent_hsms(cluster, question.hsm)
+    with_present_hsms = without_absent_hsms(cluster, net_options.hsm)
     if with_present_hsms.hsms:
         cluster = with_present_hsms
-    families = question.families or tuple(client_families) or (4,)
+    families = net_options.families or tuple(client_families) or (4,)
     return Endpoints(cluster=cluster, clients=clients, families=families), names
 
 
-def cluster_of(session: Session, question: NetOptions) -> Cluster:
-    """Return the cluster, after a check that the account is the right one."""
-    session.check_account(question.cluster)
-    return session.connection.account.with_hsm(question.hsm, question.cluster)
+def cluster_of(session: Session, net_options: NetOptions) -> Cluster:
+    """Return the cluster that the options select, after checking that the AWS account is the right one."""
+    session.check_account(net_options.cluster)
+    return session.connection.account.with_hsm(net_options.hsm, net_options.cluster)
 
 
-def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
-    cluster = cluster_of(session, question)
+def _from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
+    """Collect a snapshot from AWS, with warnings about the HSMs and clients that are not checked."""
+    cluster = cluster_of(session, net_options)
     session.end_if_parked(session, cluster)
-    ends, names = endpoints_of(session, cluster, question)
-    collection = collect_snapshot(session, ends, question)
+    ends, names = endpoints_of(session, cluster, net_options)
+    collection = collect_snapshot(session, ends, net_options)
     inquiry = load(collection.document)
     absent_hsms = [hsm for hsm in cluster.hsms if hsm not in ends.cluster.hsms]
     warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in absent_hsms]
-    if not question.typed_clients:
-        foreign = session.connection.use(ExpectedClients).foreign(cluster)
-        warnings += [f"not checked: {host} serves {served_id}" for host, served_id in foreign.items()]
+    if not net_options.typed_clients:
+        hosts_of_other_clusters = session.connection.use(ExpectedClients).foreign(cluster)
+        warnings += [f"not checked: {host} serves {served_id}" for host, served_id in hosts_of_other_clusters.items()]
     if not collection.consistent:
         warnings.append("some network data was read more than 30 s apart; if it was changing, run this again")
-    selected_hsm = inquiry.asked if question.hsm else None
+    selected_hsm = inquiry.asked if net_options.hsm else None
     return LoadedInquiry(
         inquiry=replace(inquiry, families=ends.families, asked=selected_hsm),
         names=names,
@@ -230,30 +247,32 @@ def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
     )
 
 
-def _client(word: str, entries: Sequence[ClientEntry]) -> Client:
-    """Return the client registered under this name, else the client that the word describes."""
-    entry = next((entry for entry in entries if entry.name == word), None)
+def _resolve_client(name_or_source: str, entries: Sequence[ClientEntry]) -> Client:
+    """Return the client registered under this name, or else the one with this AWS id or address."""
+    entry = next((entry for entry in entries if entry.name == name_or_source), None)
     if entry is not None and not entry.source:
         raise UsageError(
-            f"client {word}",
+            f"client {name_or_source}",
             "it has no source in the context: an instance, interface, security group, subnet or address",
-            set_client(word, source=INSTANCE),
+            set_client(name_or_source, source=INSTANCE),
         )
     if entry:
-        return named_client(entry.source, word)
-    return named_client(word)
+        return named_client(entry.source, name_or_source)
+    return named_client(name_or_source)
 
 
-def _with_options(inquiry: Inquiry, question: NetOptions) -> Inquiry:
+def _apply_options(inquiry: Inquiry, net_options: NetOptions) -> Inquiry:
     """Limit the inquiry to the typed ports, families and HSM."""
-    narrowed = replace(inquiry, ports=question.ports or inquiry.ports, families=question.families or inquiry.families)
-    if question.hsm is None:
+    narrowed = replace(
+        inquiry, ports=net_options.ports or inquiry.ports, families=net_options.families or inquiry.families
+    )
+    if net_options.hsm is None:
         return narrowed
-    hsm = _hsm(inquiry, question.hsm)
+    hsm = _find_hsm(inquiry, net_options.hsm)
     return replace(narrowed, hsms=(hsm,), asked=hsm)
 
 
-def _hsm(inquiry: Inquiry, hsm_id: str) -> Hsm:
+def _find_hsm(inquiry: Inquiry, hsm_id: str) -> Hsm:
     hsms_by_id = {hsm.hsm_id: hsm for hsm in inquiry.hsms}
     if inquiry.asked:
         hsms_by_id[inquiry.asked.hsm_id] = inquiry.asked

@@ -1,4 +1,9 @@
-"""Draw the path from a client to an HSM and back, hop by hop, with findings and their fixes."""
+"""Converts the results of `net explain` to output rows, and draws a path hop by hop with its findings.
+
+A "pair" is one combination of client, HSM, port and address family. Its request path and reply path consist of hops
+such as security groups, route tables and gateways. A finding is "deciding" if it keeps the verdict from being
+reachable; the other findings are remarks. The row classes are also the JSON output.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +21,10 @@ _INDENT = 9
 _SHORT_ID = 15
 """Length of an id at a hop without findings: `tgw-000…d583c34`."""
 _MAX_SIMILAR = 12
-"""Most pairs to list that have the same findings."""
+"""The maximum number of further pairs to list below a drawn path that has the same cause."""
 _DECIDING = (NetSeverity.BLOCK, NetSeverity.UNKNOWN, NetSeverity.DEGRADED)
 _REMARKS = (FindingCode.MTU_RISK, FindingCode.ONPREM_UNVERIFIABLE)
-"""Found on most paths, so a table shows them once."""
+"""The finding codes that occur on most paths, and so are shown once for all paths."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,14 +41,14 @@ class HopRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetFindingRow:
-    """One finding."""
+    """One finding of the network analysis, with its fix."""
 
     code: str
     severity: str
     direction: str
     sentence: str
     evidence: tuple[str, ...]
-    """Ids of the resources that show it."""
+    """The ids of the AWS resources that the finding is based on."""
     fix: str
     cause_of: str | None
     """The code of the finding this one explains."""
@@ -75,7 +80,9 @@ class PairRow:
     verdict: str
     findings: tuple[NetFindingRow, ...]
     there: tuple[HopRow, ...]
+    """The hops of the request, from the client to the HSM."""
     back: tuple[HopRow, ...]
+    """The hops of the reply, from the HSM to the client."""
 
     @property
     def called(self) -> str:
@@ -84,7 +91,7 @@ class PairRow:
 
     @property
     def deciding(self) -> list[NetFindingRow]:
-        """Return the findings because of which the verdict is not reachable."""
+        """The findings that keep the verdict from being reachable."""
         return [finding for finding in self.findings if finding.severity in _DECIDING]
 
     @property
@@ -94,7 +101,7 @@ class PairRow:
 
 
 def pair_row(pair: PairResult, name: str | None = None) -> PairRow:
-    """Convert the pair for output."""
+    """Convert a pair's result to an output row; `name` is the client's registered name, if it has one."""
     return PairRow(
         client=pair.client,
         name=name,
@@ -130,22 +137,25 @@ def finding_row(finding: NetFinding) -> NetFindingRow:
         ranges=finding.ranges,
         account=finding.account or None,
         region=finding.region or None,
-        caution=_hand_over(finding),
+        caution=_network_owner_note(finding),
     )
 
 
-def _hand_over(finding: NetFinding) -> str | None:
-    """Return who must act if the fix of a known fault only shows its details."""
+def _network_owner_note(finding: NetFinding) -> str | None:
+    """Return advice to ask the network's owner if a fault's fix only shows details; otherwise None."""
     if finding.severity in (NetSeverity.BLOCK, NetSeverity.DEGRADED) and finding.only_shows_details:
         return "If no other step repairs this, ask the network's owner. This command only shows the details."
     return None
 
 
 def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
-    """Draw the first pair with its path, give the causes of all, and list the other pairs.
+    """Draw the path of the first pair, show the causes of all pairs, and list the other pairs.
 
-    Only `wide` shows full ids, a direction without findings, consequences, remarks and a second way to fix it.
-    A fix is printed once and then added to `printed_fixes`, because AWS refuses most commands the second time.
+    Args:
+        printed_fixes: The fixes printed so far, updated in place. Each fix is printed only once, because AWS refuses
+            most commands the second time.
+        wide: Also show full ids, a direction without findings, findings that follow from others, remarks, and the AWS
+            CLI's alternative to an hsmctl command.
     """
     row = rows[0]
     columns = width or USUAL_WIDTH
@@ -157,7 +167,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
     if with_findings and not wide:
         directions = with_findings
     for name, hops in directions.items():
-        yield from _path(name, row, hops, columns, wide=wide)
+        yield from _path_lines(name, row, hops, columns, wide=wide)
     deciding = row.deciding
     others = [finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)]
     shown = deciding if wide else row.causes
@@ -165,7 +175,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
         if all(cause.fix != earlier.fix for earlier in shown):
             shown.append(cause)
     for finding in (*shown, *others):
-        yield from _finding(finding, columns, printed_fixes, wide=wide)
+        yield from _finding_lines(finding, columns, printed_fixes, wide=wide)
     if rows[1:]:
         yield from wrapped("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
 
@@ -189,15 +199,15 @@ def remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
         yield from wrapped("", text.split(" "), width, indent=2)
 
 
-def _path(direction: str, row: PairRow, hops: Sequence[HopRow], columns: int, *, wide: bool) -> Iterator[str]:
+def _path_lines(direction: str, row: PairRow, hops: Sequence[HopRow], columns: int, *, wide: bool) -> Iterator[str]:
     """Draw one direction; if nothing is known about it, there are no hops between its ends."""
-    words = [_hop(hop, row.called, wide=wide) for hop in hops]
+    words = [_format_hop(hop, row.called, wide=wide) for hop in hops]
     joined = [f"{hop} ─" for hop in words[:-1]] + words[-1:]
     yield from wrapped(f" {direction}", joined, columns, _INDENT)
 
 
-def _hop(hop: HopRow, client: str, *, wide: bool) -> str:
-    """Return one hop: the client by its name, a hop with findings by its full id."""
+def _format_hop(hop: HopRow, client: str, *, wide: bool) -> str:
+    """Return the text of one hop: the client appears by name, and a hop with findings by its full id."""
     length = _SHORT_ID
     if wide or hop.codes:
         length = USUAL_WIDTH
@@ -228,7 +238,8 @@ def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]
         yield f"and {len(rows) - _MAX_SIMILAR:,} more"
 
 
-def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
+def _finding_lines(finding: NetFindingRow, columns: int, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
+    """Yield a finding's sentence and, for a deciding finding, its fix; add the fix to `printed_fixes`."""
     heading = finding.code
     if finding.cause_of:
         heading += f" (causes {finding.cause_of})"

@@ -1,4 +1,9 @@
-"""`net probe`: connect from client hosts to the HSMs, and compare the results with `net explain`."""
+"""`net probe`: connect from client hosts to the HSMs, and compare the results with `net explain`.
+
+A probe is a real TCP connection, normally with a TLS handshake, from one client to one port of one HSM. The "static"
+verdict is what `net explain` predicts for the same connection from the AWS network configuration. Each output row
+combines the two and says whether they agree.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +52,7 @@ from hsmctl.net.rules.probe_verdict import Agreement, combine
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeRow:
-    """One client at one port of one HSM."""
+    """The result of probing one port of one HSM from one client."""
 
     client: str
     hsm: str
@@ -64,18 +69,23 @@ class ProbeRow:
     handshake: float | None
     """Seconds of the TLS handshake, including the time to the client host."""
     losses: int
+    """The number of connection attempts that failed."""
     fingerprint: str | None
     """SHA-256 of the server certificate; only cloudhsm-cli on the client can prove which cluster it is."""
     static: str | None
     """The verdict of net explain, or null if there is none."""
     codes: tuple[str, ...]
-    """Codes of the findings that decided it."""
+    """The codes of the findings that decided the static verdict."""
     agreement: str
+    """How the probe's result relates to the static verdict: a value of `Agreement`."""
     verdict: str
     says: str
+    """The result as a sentence for people."""
     error: str | None
+    """Why the probe could not run; null if it ran."""
     hint: str | None
     denied: bool
+    """Whether the probe could not run because access was denied."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +99,7 @@ class NetProbed:
 
 
 def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
-    """Return the rows with their verdict."""
+    """Return the command's output document: the rows with their overall verdict and exit code."""
     verdicts = [row.verdict for row in rows]
     compared = [row for row in rows if row.agreement in (Agreement.AGREES, Agreement.CONTRADICTS)]
     agreeing_count = sum(row.agreement == Agreement.AGREES for row in compared)
@@ -98,11 +108,14 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
         says += f"; {counted(len(compared) - agreeing_count, 'result')} not predicted by the configuration"
     elif agreeing_count == len(rows):
         says += ", as the configuration predicts"
-    return NetProbed(verdict=worst(verdicts), says=says, exit=_exit(rows), pairs=rows)
+    return NetProbed(verdict=worst(verdicts), says=says, exit=_exit_code(rows), pairs=rows)
 
 
-def _exit(rows: Sequence[ProbeRow]) -> ExitCode:
-    """Return the exit code of `net explain`, but DENIED if every row, or every unknown one, lacked a permission."""
+def _exit_code(rows: Sequence[ProbeRow]) -> ExitCode:
+    """Return the exit code of the worst verdict, or DENIED if access was denied for every row.
+
+    If the worst verdict is unknown, only the unknown rows need to have been denied.
+    """
     code = NetVerdict(worst([row.verdict for row in rows])).exit_code
     deciding_rows = rows
     if code is ExitCode.UNKNOWN:
@@ -167,9 +180,9 @@ def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
         Column(title="PORT", cell=lambda row: str(row.port)),
         Column(title="ADDRESS", cell=lambda row: row.address, wide=True),
         Column(title="PROBE", cell=answer_words),
-        Column(title="P50", cell=lambda row: _time(row.p50), right=True),
-        Column(title="P95", cell=lambda row: _time(row.p95), right=True),
-        Column(title="TLS", cell=lambda row: _time(row.handshake), right=True, wide=True),
+        Column(title="P50", cell=lambda row: _format_milliseconds(row.p50), right=True),
+        Column(title="P95", cell=lambda row: _format_milliseconds(row.p95), right=True),
+        Column(title="TLS", cell=lambda row: _format_milliseconds(row.handshake), right=True, wide=True),
         Column(title="LOST", cell=lambda row: str(row.losses), right=True, wide=True),
         Column(title="EXPECTED", cell=_static_cell),
         Column(title="VERDICT", cell=lambda row: row.verdict, wide=True),
@@ -179,7 +192,7 @@ def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
 
 
 def symbol(row: ProbeRow) -> Mark:
-    """Return the symbol of a pair; a successful probe is proof."""
+    """Return the mark for a row's verdict; a successful probe gets the mark for "proved"."""
     if row.verdict == NetVerdict.REACHABLE:
         return Mark.PROVED
     return NetVerdict(row.verdict).mark
@@ -198,29 +211,29 @@ def _static_cell(row: ProbeRow) -> str:
     return text
 
 
-def _time(seconds: float | None) -> str:
+def _format_milliseconds(seconds: float | None) -> str:
     if seconds is None:
         return ""
     return f"{seconds * 1000:.1f} ms"
 
 
-def _check(document: NetProbed) -> Check:
+def _monitoring_result(document: NetProbed) -> Check:
     unreachable = [row for row in document.pairs if row.verdict != NetVerdict.REACHABLE]
-    problems = list(dict.fromkeys(row.error or _problem(row) for row in unreachable))
+    problems = list(dict.fromkeys(row.error or _describe_problem(row) for row in unreachable))
     contradicting = sum(row.agreement == Agreement.CONTRADICTS for row in document.pairs)
     return Check(
         level=NetVerdict(document.verdict).level,
         says=monitoring_line(document.says, problems),
         figures={"pairs": len(document.pairs), "wrong": len(unreachable), "contradictions": contradicting},
-        cases=[_case(row) for row in document.pairs],
+        cases=[_monitoring_case(row) for row in document.pairs],
     )
 
 
-def _problem(row: ProbeRow) -> str:
+def _describe_problem(row: ProbeRow) -> str:
     return " ".join([f"{row.client} to {row.hsm} tcp/{row.port} {answer_words(row)}", *row.codes])
 
 
-def _case(row: ProbeRow) -> Case:
+def _monitoring_case(row: ProbeRow) -> Case:
     level: Level = NetVerdict(row.verdict).level
     labels = {"client": row.client, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
     measured = {"open_p50": row.p50, "open_p95": row.p95, "handshake": row.handshake}
@@ -241,7 +254,7 @@ PROBE: View[NetProbed] = View(
     lines=_lines,
     names=_unreachable_names,
     items=lambda document: document.pairs,
-    check=_check,
+    check=_monitoring_result,
 )
 
 
@@ -294,20 +307,22 @@ def probe(
 
     To find out what blocks a connection use `net explain`.
     """
-    question = options.NetOptions(
+    net_options = options.NetOptions(
         cluster=cluster, typed_clients=typed_clients, ports=ports or (PORTS[0],), file=from_snapshot
     )
-    clients = _clients(session, typed_clients, "", local=local)
+    clients = _select_clients(session, typed_clients, "", local=local)
     if from_snapshot:
-        probed_cluster, static_pairs, warnings = _from_file(session, question)
+        probed_cluster, static_pairs, warnings = _analyze_snapshot_file(session, net_options)
     else:
-        probed_cluster, static_pairs, warnings = _from_aws(session, question, clients, _SHARE_FOR_AWS * seconds_left())
+        probed_cluster, static_pairs, warnings = _analyze_aws_network(
+            session, net_options, clients, _SHARE_FOR_AWS * seconds_left()
+        )
     if not typed_clients:
-        clients = _clients(session, typed_clients, probed_cluster.cluster_id, local=local)
+        clients = _select_clients(session, typed_clients, probed_cluster.cluster_id, local=local)
     if not (typed_clients or from_snapshot):
-        foreign = session.connection.use(ExpectedClients).foreign(probed_cluster)
-        clients = tuple(client for client in clients if client not in foreign) or clients
-    targets = probe_targets(probed_cluster, question.ports or ())
+        hosts_of_other_clusters = session.connection.use(ExpectedClients).foreign(probed_cluster)
+        clients = tuple(client for client in clients if client not in hosts_of_other_clusters) or clients
+    targets = probe_targets(probed_cluster, net_options.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", Command("hsm list", cluster=SAME_CLUSTER))
     seconds = max(min(current_limit().seconds, 1.0), seconds_left())
@@ -322,7 +337,7 @@ def probe(
     )
     if probed_cluster.cluster_id and any(row.verdict == NetVerdict.UNKNOWN for row in rows):
         blocked = session.connection.use(NetProbes).recently_blocked(probed_cluster.cluster_id)
-        rows = tuple(_with_last_test(row, blocked) for row in rows)
+        rows = tuple(_apply_last_failed_probe(row, blocked) for row in rows)
     if not (typed_clients or local) and (untested := _names_without_login(session, probed_cluster.cluster_id)):
         warnings += (f"did not test {some(untested)}, where hsmctl has no login",)
     document = probe_document(rows)
@@ -330,16 +345,18 @@ def probe(
 
 
 def _names_without_login(session: Session, cluster_id: str) -> list[str]:
-    """Return the clients of which only the network path is watched."""
+    """Return the registered clients on which hsmctl cannot run commands, and so cannot probe from."""
     context = session.connection.context_of(cluster_id)
     return [entry.name for entry in context.clients if entry.name not in client_host_names(context)]
 
 
-def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
-    """Return the named clients; if none are named, only this machine (--local) or the cluster's with host or exec.
+def _select_clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
+    """Return the names of the clients to probe from.
 
-    Raises:
-        Conflict: the context has no such client, or none at all.
+    These are the typed clients, and this machine if `local` is set. With neither, they are all clients of the cluster
+    that have a `host` or `exec` setting.
+
+    Raises Conflict if a typed client is not registered or has no login, or if there is no client at all.
     """
     registered_names = [entry.name for entry in session.connection.context_of(cluster_id).clients if entry.remote]
     names = tuple(dict.fromkeys(typed_clients))
@@ -370,23 +387,26 @@ _SHARE_FOR_AWS = 2 / 3
 """The part of the time limit after which the static analysis is given up, so that the probes still run."""
 
 
-def _from_file(
-    session: Session, question: options.NetOptions
+def _analyze_snapshot_file(
+    session: Session, net_options: options.NetOptions
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
-    """Return the HSMs in a snapshot, and the verdicts for its clients."""
-    inquiry = options.from_file(replace(question, typed_clients=())).inquiry
+    """Return a stand-in cluster with the snapshot's HSMs, the static verdicts, and no warnings."""
+    inquiry = options.from_file(replace(net_options, typed_clients=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
-    all_pairs = replace(inquiry, ports=question.ports or inquiry.ports, families=(4, 6), asked=None)
-    return cluster, _by_client_name(session, explain(all_pairs).pairs), ()
+    all_pairs = replace(inquiry, ports=net_options.ports or inquiry.ports, families=(4, 6), asked=None)
+    return cluster, _index_by_client_name(session, explain(all_pairs).pairs), ()
 
 
-def _from_aws(
-    session: Session, question: options.NetOptions, clients: Sequence[str], seconds: float
+def _analyze_aws_network(
+    session: Session, net_options: options.NetOptions, clients: Sequence[str], seconds: float
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
-    """Return the cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
-    cluster = options.cluster_of(session, question)
+    """Return the cluster, the static verdicts for the clients that have a `source`, and warnings.
+
+    If the network cannot be read within `seconds`, there are no verdicts and a warning says why.
+    """
+    cluster = options.cluster_of(session, net_options)
     session.end_if_parked(session, cluster)
-    if question.typed_clients:  # a client that was named need not be one of this cluster
+    if net_options.typed_clients:  # a client that was named need not be one of this cluster
         entries = session.connection.context_of(None).clients
     else:
         entries = session.connection.context_of(cluster).clients
@@ -396,16 +416,16 @@ def _from_aws(
     try:
         with stopped_after(seconds):
             ends, _ = options.endpoints_of(
-                session, cluster, replace(question, typed_clients=tuple(sources), family="both")
+                session, cluster, replace(net_options, typed_clients=tuple(sources), family="both")
             )
-            inquiry = load(options.collect_snapshot(session, ends, question).document)
+            inquiry = load(options.collect_snapshot(session, ends, net_options).document)
     except HsmctlError as error:
         return cluster, {}, (f"the AWS network configuration was not checked: {error}",)
-    all_pairs = replace(inquiry, ports=question.ports or inquiry.ports, families=ends.families, asked=None)
-    return cluster, _by_client_name(session, explain(all_pairs).pairs), ()
+    all_pairs = replace(inquiry, ports=net_options.ports or inquiry.ports, families=ends.families, asked=None)
+    return cluster, _index_by_client_name(session, explain(all_pairs).pairs), ()
 
 
-def _by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_PairKey, PairResult]:
+def _index_by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_PairKey, PairResult]:
     """Return the static verdicts by the names of the registered clients."""
     names = {entry.source: entry.name for entry in session.connection.context.clients if entry.source}
     return {(names[pair.client], pair.hsm, pair.port, pair.family): pair for pair in pairs if pair.client in names}
@@ -431,7 +451,7 @@ def _probe_all(
     for pair, outcome in outcomes:
         target = pair.target
         static_pair = static.get((pair.client, target.hsm_id, target.port, _family(target)))
-        rows[pair] = _row(pair, outcome, static_pair, method)
+        rows[pair] = _probe_row(pair, outcome, static_pair, method)
         if session.out.interactive:
             session.out.say(f"{symbol(rows[pair]).glyph} {pair}: {answer_words(rows[pair])}")
     return tuple(rows[ProbePair(client, target)] for client in clients for target in targets)
@@ -441,7 +461,10 @@ def _family(target: ProbeTarget) -> int:
     return 6 if ":" in target.address else 4
 
 
-def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | None, method: ProbeMethod) -> ProbeRow:
+def _probe_row(
+    pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | None, method: ProbeMethod
+) -> ProbeRow:
+    """Combine a probe's result or error with the static verdict, if there is one, into an output row."""
     static_verdict = None
     codes: tuple[str, ...] = ()
     if static:
@@ -471,7 +494,7 @@ def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | No
         codes=codes,
         agreement=combined.agreement.value,
         verdict=verdict.value,
-        says=_with_codes(combined.sentence, codes, result),
+        says=_append_codes(combined.sentence, codes, result),
         error=None,
         hint=None,
         denied=False,
@@ -482,8 +505,8 @@ def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | No
     return _with_measurements(unmeasured_row, outcome.value)
 
 
-def _with_last_test(row: ProbeRow, blocked: Sequence[PastProbe]) -> ProbeRow:
-    """Keep a path that could not be tested blocked if the last test found it so."""
+def _apply_last_failed_probe(row: ProbeRow, blocked: Sequence[PastProbe]) -> ProbeRow:
+    """Change an unknown verdict to blocked if the last stored probe of the same path was blocked."""
     for test in blocked:
         if row.verdict == NetVerdict.UNKNOWN and (row.client, row.address, row.port) == (
             test.client,
@@ -508,8 +531,11 @@ def _with_measurements(row: ProbeRow, result: ProbeResult) -> ProbeRow:
     )
 
 
-def _with_codes(sentence: str, codes: Sequence[str], result: ProbeResult | None) -> str:
-    """Return the sentence with its codes; AWS does not confirm that HSMs listen on ports other than 2223."""
+def _append_codes(sentence: str, codes: Sequence[str], result: ProbeResult | None) -> str:
+    """Return the sentence with the finding codes, and a note if a port other than 2223 was refused.
+
+    AWS does not confirm that HSMs listen on those other ports.
+    """
     notes = list(codes)
     if result and result.answer is ProbeAnswer.REFUSED and result.target.port != PORTS[0]:
         notes.append(f"Client SDK 5 needs only port {PORTS[0]}")

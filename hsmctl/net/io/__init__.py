@@ -1,1 +1,1 @@
-"""What net asks of the outside world."""
+"""The input and output of the network checks: calls to AWS, and test connections to HSMs."""

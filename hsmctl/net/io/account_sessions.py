@@ -1,4 +1,8 @@
-"""Sessions with the other accounts that the context gives access to."""
+"""Opens AWS sessions in other accounts, for network paths that cross accounts.
+
+The context's settings name a role to assume or a profile to use for each such account. The readers of the network
+configuration and of link metrics get their sessions here.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class AccountSessions(Service):
-    """Opens each account once, when it is first read; several threads may ask at once."""
+    """Opens one session for each account on first use. It is safe to use from several threads."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
@@ -23,11 +27,11 @@ class AccountSessions(Service):
         self._locks: dict[str, Lock] = {}
 
     def session(self, account: str) -> Aws:
-        """The session with an account; "" stands for the context's own.
+        """Return the session for an account id; an empty id means the context's own account.
 
-        Raises:
-            Denied: the context gives no access to the account, or its profile belongs to another one.
-            Unreachable: STS did not answer.
+        Raises Denied if the context gives no access to the account, or its profile belongs to another account.
+
+        Raises Unreachable if STS did not answer.
         """
         if not account:
             return self.aws

@@ -1,7 +1,8 @@
-"""Read descriptions of AWS networks from EC2 and Direct Connect, without any secrets.
+"""Reads the network configuration from EC2 and Direct Connect, without any secrets.
 
-This module calls the describe_* operations page by page and counts the requests. It keeps only the fields that
-`aws_operations` names, and does not interpret them.
+The snapshot collector passes a `NetworkQuery` and gets AWS's rows, or a `NetworkFailure` instead of an exception. This
+module calls the describe_* operations page by page and counts the requests. It keeps only the fields that
+`aws_operations.py` names, and does not interpret them.
 """
 
 from __future__ import annotations
@@ -38,14 +39,14 @@ class InstanceDetails:
 
     @property
     def login_obstacle(self) -> str:
-        """Return why hsmctl cannot run commands there, in one word; empty if nothing is known against it."""
+        """Why hsmctl cannot run commands there: "Windows" or the instance's state; else empty."""
         if self.is_windows:
             return "Windows"
         return "" if self.state in ("running", "pending") else self.state
 
 
 class AwsNetwork(Service):
-    """EC2 and Direct Connect; several threads may read at once."""
+    """Runs queries against EC2 and Direct Connect. It is safe to use from several threads."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
@@ -62,7 +63,10 @@ class AwsNetwork(Service):
         return self._read(query, OPERATIONS[query.kind])
 
     def instances(self, region: str, instance_ids: Sequence[str]) -> dict[str, InstanceDetails] | NetworkFailure:
-        """Return the details of instances by id. `read` drops all tags, because snapshots are passed on."""
+        """Return the name, state and platform of instances by id.
+
+        `read` cannot supply the name: it drops all tags, because snapshots are shared with other people.
+        """
         kind = NetworkKind.INSTANCES
         query = NetworkQuery(kind=kind, region=region, select_by=SelectBy.BY_ID, values=tuple(instance_ids))
         answer = self._read(query, replace(OPERATIONS[kind], kept=_INSTANCE_FIELDS))
@@ -79,17 +83,17 @@ class AwsNetwork(Service):
             )
         return details
 
-    def _read(self, query: NetworkQuery, source: AwsOperation) -> NetworkAnswer | NetworkFailure:
+    def _read(self, query: NetworkQuery, operation: AwsOperation) -> NetworkAnswer | NetworkFailure:
         try:
-            client = self.use(AccountSessions).session(query.account).client(source.service, query.region)
-            requests = source.ask[query.select_by](query.values)
-            rows = tuple(row for request in requests for row in self._rows(client, source, request))
+            client = self.use(AccountSessions).session(query.account).client(operation.service, query.region)
+            requests = operation.ask[query.select_by](query.values)
+            rows = tuple(row for request in requests for row in self._rows(client, operation, request))
         except HsmctlError as error:
             why = str(error).partition(" Encoded authorization failure message")[0]
-            return NetworkFailure(action=source.action, why=why, denied=isinstance(error, IamDenial))
+            return NetworkFailure(action=operation.action, why=why, denied=isinstance(error, IamDenial))
         return NetworkAnswer(rows=rows, fetched_at=self.clock.now())
 
-    def _rows(self, client: BaseClient, source: AwsOperation, request: Request) -> Iterator[JsonObject]:
+    def _rows(self, client: BaseClient, operation: AwsOperation, request: Request) -> Iterator[JsonObject]:
         """Yield the rows of all pages.
 
         Raises:
@@ -97,42 +101,44 @@ class AwsNetwork(Service):
         """
         token: Mapping[str, str] = {}
         while True:
-            answer = self._call(client, source, {**source.fixed, **request, **token})
-            yield from _kept_rows(answer, source)
+            answer = self._call(client, operation, {**operation.fixed, **request, **token})
+            yield from _kept_rows(answer, operation)
             next_token = {name: answer[name] for name in _PAGE_TOKEN_NAMES if answer.get(name)}
             # Old versions of botocore return no token for SearchTransitGatewayRoutes, only a flag that there are more.
             if not next_token and not answer.get("AdditionalRoutesAvailable"):
                 return
             if not next_token or next_token == token:
-                raise Unreachable(source.action, "AWS returned only part of the answer", "update boto3, then try again")
+                raise Unreachable(
+                    operation.action, "AWS returned only part of the answer", "update boto3, then try again"
+                )
             token = next_token
 
-    def _call(self, client: BaseClient, source: AwsOperation, parameters: Request) -> Mapping[str, Any]:
+    def _call(self, client: BaseClient, operation: AwsOperation, parameters: Request) -> Mapping[str, Any]:
         """Request one page.
 
-        Raises:
-            UsageError: this version of botocore does not support the operation.
-            Unreachable, Denied, Conflict: as in `translated`.
+        Raises UsageError if this version of botocore does not support the operation.
+
+        Raises Unreachable, Denied or Conflict if the request fails, depending on AWS's error.
         """
         from botocore import xform_name
 
-        method = getattr(client, xform_name(source.operation), None)
+        method = getattr(client, xform_name(operation.operation), None)
         if method is None:
-            raise UsageError(source.action, "the installed botocore does not support it", "update boto3")
+            raise UsageError(operation.action, "the installed botocore does not support it", "update boto3")
         with self._lock:
             self._calls += 1
-        with translated(source.action):
+        with translated(operation.action):
             answer: Mapping[str, Any] = method(**parameters)
         return answer
 
 
-def _kept_rows(answer: Mapping[str, Any], source: AwsOperation) -> Iterator[JsonObject]:
-    """Yield the rows of one page, reduced to the fields that the source keeps."""
+def _kept_rows(answer: Mapping[str, Any], operation: AwsOperation) -> Iterator[JsonObject]:
+    """Yield the rows of one page, reduced to the fields that `operation.kept` names."""
     rows: list[Mapping[str, Any]] = [answer]
-    for key in source.rows:
+    for key in operation.rows:
         rows = [row for parent in rows for row in parent.get(key) or ()]
     for row in rows:
-        field_names = source.kept
+        field_names = operation.kept
         # Descriptions can hold secrets, but those of the interfaces of KMS and of pods are the only sign of their use.
         description = row.get("Description", "")
         if is_cni_description(description) or (row.get("RequesterManaged") and is_kms_description(description)):

@@ -1,8 +1,10 @@
-"""Which AWS operation returns each kind of network object, how to call it, and which fields to keep.
+"""Lists, for each kind of network resource, the AWS operation that returns it and the fields to keep.
 
-Every kept field is named here. All others are dropped as soon as they are read: pre-shared keys, configurations of
-customer gateways, BGP keys, router configurations, tags, descriptions. A name applies at every depth of the answer.
-Filters are used even where a list of ids would work: one unknown id in such a list fails the whole call.
+`aws_network.py` makes its requests from this table. Every kept field is named here, and a name applies at every depth
+of the response. All other fields are dropped as soon as they are read: pre-shared keys, configurations of customer
+gateways, BGP keys, router configurations, tags, descriptions.
+
+Filters are used even where a list of ids would work, because one unknown id in such a list fails the whole call.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ Request = Mapping[str, Any]
 """The parameters of one call."""
 
 MakeRequests = Callable[[Sequence[str]], Iterator[Request]]
-"""Makes the requests for the objects that these values select."""
+"""A function that turns filter values, such as ids, into the parameters of one or more calls."""
 
 MAX_VALUES = 200
 """Most values in one EC2 filter (EC2 API reference, "Query requests")."""
@@ -32,9 +34,11 @@ class AwsOperation:
     rows: tuple[str, ...]
     """Keys that lead to the rows, outermost first."""
     ask: Mapping[SelectBy, MakeRequests]
+    """For each supported way of selecting resources, the function that builds the requests."""
     kept: frozenset[str]
+    """The names of the response fields to keep, at any depth."""
     fixed: Request = field(default_factory=dict)
-    """Parameters of every call."""
+    """The parameters that are added to every call."""
 
     @property
     def action(self) -> str:
@@ -47,7 +51,7 @@ def _fields(text: str) -> frozenset[str]:
 
 
 def _by_filters(*names: str, parameter: str = "Filters") -> MakeRequests:
-    """Select objects by filters: each named property must be one of the values."""
+    """Return a request builder that sets each of the named filters to the values, in chunks."""
 
     def ask(values: Sequence[str]) -> Iterator[Request]:
         for start in range(0, len(values), MAX_VALUES):
@@ -58,7 +62,7 @@ def _by_filters(*names: str, parameter: str = "Filters") -> MakeRequests:
 
 
 def _one_call_each(parameter: str) -> MakeRequests:
-    """One call per value, for operations that accept no list."""
+    """Return a request builder that makes one call per value, for operations that accept no list."""
 
     def ask(values: Sequence[str]) -> Iterator[Request]:
         for value in values:
@@ -67,24 +71,24 @@ def _one_call_each(parameter: str) -> MakeRequests:
     return ask
 
 
-def _everything(_: Sequence[str]) -> Iterator[Request]:
+def _request_all(_: Sequence[str]) -> Iterator[Request]:
     yield {}
 
 
-def _by_address(values: Sequence[str]) -> Iterator[Request]:
-    """EC2 has one filter for IPv4 addresses and another for IPv6."""
+def _requests_by_address(values: Sequence[str]) -> Iterator[Request]:
+    """Yield requests for interfaces by address; EC2 has one filter for IPv4 and another for IPv6."""
     yield from _by_filters("addresses.private-ip-address")([value for value in values if ":" not in value])
     yield from _by_filters("ipv6-addresses.ipv6-address")([value for value in values if ":" in value])
 
 
-def _by_gateway(values: Sequence[str]) -> Iterator[Request]:
-    """A VPN connection ends at a virtual private gateway or at a transit gateway; each has its own filter."""
+def _requests_by_gateway(values: Sequence[str]) -> Iterator[Request]:
+    """Yield requests for VPN connections; virtual private and transit gateways each have their own filter."""
     yield from _by_filters("vpn-gateway-id")([value for value in values if value.startswith("vgw-")])
     yield from _by_filters("transit-gateway-id")([value for value in values if not value.startswith("vgw-")])
 
 
-def _by_either_side(values: Sequence[str]) -> Iterator[Request]:
-    """EC2 joins filters with "and", so each side of a peering needs its own request."""
+def _requests_by_either_side(values: Sequence[str]) -> Iterator[Request]:
+    """Yield requests for the peerings of VPCs, one per side, because EC2 joins filters with "and"."""
     for side in _BOTH_SIDES_OF_PEERING:
         yield from _by_filters(side)(values)
 
@@ -139,7 +143,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
             SelectBy.BY_SUBNET: _by_filters("subnet-id"),
             SelectBy.BY_INSTANCE: _by_filters("attachment.instance-id"),
             SelectBy.BY_GROUP: _by_filters("group-id"),
-            SelectBy.BY_ADDRESS: _by_address,
+            SelectBy.BY_ADDRESS: _requests_by_address,
         },
         fixed={"MaxResults": 1000},  # in an account with very many interfaces, a request without pages fails
         kept=_fields("""NetworkInterfaceId SubnetId VpcId OwnerId AvailabilityZoneId InterfaceType Status
@@ -176,7 +180,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         rows=("VpcPeeringConnections",),
         ask={
             SelectBy.BY_ID: _by_filters("vpc-peering-connection-id"),
-            SelectBy.BY_VPC: _by_either_side,
+            SelectBy.BY_VPC: _requests_by_either_side,
             SelectBy.BETWEEN_VPCS: _by_filters(*_BOTH_SIDES_OF_PEERING),
         },
         kept=_fields("""VpcPeeringConnectionId Status Code RequesterVpcInfo AccepterVpcInfo VpcId OwnerId Region
@@ -232,7 +236,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
     NetworkKind.VPNS: AwsOperation(
         operation="DescribeVpnConnections",
         rows=("VpnConnections",),
-        ask={SelectBy.BY_GATEWAY: _by_gateway},
+        ask={SelectBy.BY_GATEWAY: _requests_by_gateway},
         kept=_fields("""VpnConnectionId VpnGatewayId TransitGatewayId CoreNetworkArn State Options StaticRoutesOnly
             LocalIpv4NetworkCidr RemoteIpv4NetworkCidr LocalIpv6NetworkCidr RemoteIpv6NetworkCidr TunnelInsideIpVersion
             TransportTransitGatewayAttachmentId Routes DestinationCidrBlock VgwTelemetry OutsideIpAddress Status
@@ -242,7 +246,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         service="directconnect",
         operation="DescribeVirtualInterfaces",
         rows=("virtualInterfaces",),
-        ask={SelectBy.ALL: _everything},
+        ask={SelectBy.ALL: _request_all},
         kept=_fields("""virtualInterfaceId virtualInterfaceType virtualInterfaceState virtualGatewayId connectionId
             directConnectGatewayId ownerAccount region mtu siteLinkEnabled bgpPeers bgpPeerId addressFamily bgpStatus
             bgpPeerState"""),
@@ -282,7 +286,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         service="directconnect",
         operation="DescribeConnections",
         rows=("connections",),
-        ask={SelectBy.ALL: _everything},
+        ask={SelectBy.ALL: _request_all},
         kept=_fields("connectionId connectionState lagId region"),
     ),
 }

@@ -1,4 +1,6 @@
-"""Reads the state of VPN tunnels and Direct Connect interfaces from CloudWatch.
+"""Reads the last day's state of VPN tunnels and Direct Connect interfaces ("links") from CloudWatch.
+
+`net links` turns the samples into the history of each link.
 
 Sources: Site-to-Site VPN user guide, "Monitor tunnels using CloudWatch"; Direct Connect user guide, "Monitor with
 CloudWatch".
@@ -20,14 +22,14 @@ from hsmctl.net.rules.links import Link, LinkKind
 
 
 class LinkMetrics(Service):
-    """The metrics of links, from cloudwatch:GetMetricData."""
+    """Reads the metrics of links with cloudwatch:GetMetricData."""
 
     def samples(self, account: str, region: str, links: Sequence[Link]) -> dict[str, list[Sample]]:
-        """The last day's samples by the names of these links; `account` is "" for the context's own.
+        """Return the last day's samples by link name; `account` is empty for the context's own.
 
-        Raises:
-            Denied: IAM does not allow cloudwatch:GetMetricData.
-            Unreachable: CloudWatch did not answer.
+        Raises Denied if IAM does not allow cloudwatch:GetMetricData.
+
+        Raises Unreachable if CloudWatch did not answer.
         """
         names_by_query: dict[str, str] = {}
         queries: list[dict[str, Any]] = []
@@ -51,7 +53,10 @@ class LinkMetrics(Service):
 
 
 def _metrics(link: Link) -> Iterator[dict[str, Any]]:
-    """CloudWatch matches dimensions exactly, so those that are not confirmed are asked for in both forms."""
+    """Yield the CloudWatch metrics that show whether a link is up.
+
+    CloudWatch matches dimensions exactly, so where their form is not confirmed, each possible form is requested.
+    """
     if link.kind is LinkKind.VPN_TUNNEL:
         yield _metric("AWS/VPN", "TunnelState", TunnelIpAddress=link.tunnel)
         yield _metric("AWS/VPN", "TunnelState", VpnId=link.id, TunnelIpAddress=link.tunnel)

@@ -1,9 +1,11 @@
-"""The outer TLS layer of an HSM: a handshake over any byte stream, and a check of the server certificate.
+"""Performs a TLS handshake with an HSM over any byte stream, and checks the server certificate.
+
+`net probe` uses this to tell an HSM from anything else that accepts the connection. A client talks to an HSM through
+two nested TLS layers, and this is the outer one. It does not prove which cluster answered: only the inner layer does.
 
 An HSM shows AWS's self-signed certificate (O=AWS, CN=CloudHSM) or, if a custom one was installed, a certificate of the
-customer CA. It also asks for a client certificate. Nothing is sent after the handshake. The handshake does not prove
-which cluster it is: only the inner TLS layer does. A server that ends the handshake because the client has no
-certificate counts as a normal answer.
+customer CA. It also asks for a client certificate; a server that ends the handshake because there is none counts as a
+normal answer. Nothing is sent after the handshake.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ class HandshakeResult:
     answer: ProbeAnswer
     detail: str = ""
     fingerprint: str | None = None
-    """SHA-256 of its certificate, in hex."""
+    """The SHA-256 of the server certificate in hex; None if the server showed none."""
 
 
 def do_handshake(
@@ -71,7 +73,7 @@ def do_handshake(
 
 
 def classify_certificate(der: bytes, anchors: Sequence[x509.Certificate], now: datetime) -> HandshakeResult:
-    """Classify a server certificate: is it like that of an HSM?"""
+    """Decide whether a server certificate looks like an HSM's: AWS's own, or issued by one of `anchors`."""
     fingerprint = sha256(der).hexdigest()
     try:
         certificate = x509.load_der_x509_certificate(der)

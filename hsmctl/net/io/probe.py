@@ -1,7 +1,8 @@
-"""Connect to an HSM's ports from a client host, measure the time, and do one TLS handshake.
+"""Tests one connection from a client host to an HSM: opens it, measures the time, and does a TLS handshake.
 
-It never logs in to an HSM and never connects to other ports. A connection that the deadline cut short is not reported
-as timed out.
+`NetProbes` calls this for `net probe`. The connection is either forwarded through the client host or opened there by a
+bash script. The probe never logs in to an HSM and connects only to HSM ports. A connection that the command's deadline
+cut short is an error, and is not reported as timed out.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ class ProbeLimits:
     handshake: float = 5.0
     """Seconds the TLS handshake may take."""
     opens: int = 3
-    """Connections to an HSM that answers; only the first does a TLS handshake: AWS limits an HSM's clients."""
+    """The number of connections to open to an HSM that answers, to measure the time. Only the first does a TLS
+    handshake, because AWS limits the number of an HSM's clients."""
     losses: int = 2
     """Connections that may time out before the probe of this port ends."""
 
@@ -50,7 +52,7 @@ class TlsProber:
 
     @classmethod
     def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
+        """Create the prober with the context's customer CA; `Connection.use` calls this."""
         return cls(connection.clock, connection.context.customer_ca)
 
     def __init__(self, clock: Clock, customer_ca: Path | None, limits: ProbeLimits = _DEFAULT_LIMITS) -> None:
@@ -63,7 +65,7 @@ class TlsProber:
         self._limits = limits
         self._anchors: list[x509.Certificate] = []
         if customer_ca:
-            self._anchors = _certificates(customer_ca)
+            self._anchors = _load_ca_certificates(customer_ca)
 
     def probe(self, host: ClientHost, target: ProbeTarget, deadline: float) -> ProbeResult:
         """Probe one port, including TLS.
@@ -115,15 +117,15 @@ class TlsProber:
         answers = {index: answer for index, _, answer in (line.partition("\t") for line in lines)}
         return tuple(_parse_result(target, answers.get(str(index), "")) for index, target in enumerate(targets))
 
-    def _open(self, host: ClientHost, target: ProbeTarget, deadline: float) -> _Opened | ConnectionFailure:
-        """Open one connection; a time-out caused by the deadline is an error, not a result."""
+    def _open(self, host: ClientHost, target: ProbeTarget, deadline: float) -> _OpenConnection | ConnectionFailure:
+        """Open one connection; raise Unreachable if it timed out only because the deadline passed."""
         began = time.monotonic()
         stream_or_failure = host.open_stream(target.address, target.port, min(deadline, began + self._limits.open))
         ended = time.monotonic()
         if isinstance(stream_or_failure, RelayedStream):
-            return _Opened(stream_or_failure, stream_or_failure.connect_seconds)
+            return _OpenConnection(stream_or_failure, stream_or_failure.connect_seconds)
         if not isinstance(stream_or_failure, ConnectionFailure):
-            return _Opened(stream_or_failure, max(0.0, ended - began - host.round_trip))
+            return _OpenConnection(stream_or_failure, max(0.0, ended - began - host.round_trip))
         if stream_or_failure.answer is ProbeAnswer.TIMED_OUT and ended >= deadline:
             raise _deadline_error(host, target)
         return stream_or_failure
@@ -143,7 +145,7 @@ class TlsProber:
 
 
 @dataclass(frozen=True, slots=True)
-class _Opened:
+class _OpenConnection:
     """An open connection and the seconds it took to open, without the time to the client host."""
 
     stream: ByteStream
@@ -186,7 +188,7 @@ def _parse_result(target: ProbeTarget, line: str) -> ProbeResult:
     match line.split("\t"):
         case ["0", began, ended, _]:
             return ProbeResult(
-                target=target, answer=ProbeAnswer.OPEN, method=ProbeMethod.COMMAND, opens=_seconds(began, ended)
+                target=target, answer=ProbeAnswer.OPEN, method=ProbeMethod.COMMAND, opens=_elapsed_seconds(began, ended)
             )
         case [status, _, _, message]:
             if status == str(_TIMEOUT_STATUS):
@@ -205,15 +207,15 @@ def _parse_result(target: ProbeTarget, line: str) -> ProbeResult:
             )
 
 
-def _seconds(began: str, ended: str) -> tuple[float, ...]:
-    """The time in between; empty if the host's shell reports no times."""
+def _elapsed_seconds(began: str, ended: str) -> tuple[float, ...]:
+    """Return the seconds between two of the shell's timestamps as a 1-tuple; empty if it gave none."""
     try:
         return (max(0.0, float(ended) - float(began)),)
     except ValueError:
         return ()
 
 
-def _certificates(file: Path) -> list[x509.Certificate]:
+def _load_ca_certificates(file: Path) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(read_certificates(file).encode())
     except (OSError, ValueError) as error:

@@ -1,1 +1,1 @@
-"""Decisions and values of net: pure functions, standard library only."""
+"""The rules and data types of the network checks: pure functions that use only the standard library."""

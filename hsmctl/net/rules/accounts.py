@@ -1,7 +1,8 @@
-"""Which account owns each object of a snapshot, and which accounts were read.
+"""Works out which AWS account owns each resource of a network snapshot, and which accounts were read.
 
-AWS leaves the objects of other accounts out of its answers without an error. But whatever refers to such an object
-also names its owner, or is part of something that does.
+AWS leaves the resources of other accounts out of its responses without an error. But a row that refers to such a
+resource also names its owner, or is part of something that does. The path analysis uses this to tell a resource that is
+hidden from one that does not exist, and the collector to choose the accounts to query.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ _OWNER_FIELDS = (
     ("Subnets", "VpcId", "OwnerId"),
     ("Vpcs", "VpcId", "OwnerId"),
 )
-"""Rows, the ids in them, and the field with the owner of those ids; a later line overrides an earlier one."""
+"""Where AWS names owners: the dotted paths to the rows, to the ids in a row, and to their owner. A later entry
+overrides an earlier one."""
 
 _ROUTE_TARGETS = (
     "DestinationPrefixListId",
@@ -70,16 +72,20 @@ _PARENT_FIELDS = (
     ("VirtualInterfaces", "virtualInterfaceId", "directConnectGatewayId"),
     ("DxAssociations", "associationId", "directConnectGatewayId"),
 )
-"""Rows, the ids in them, and the field with an object whose owner can see those ids."""
+"""Where AWS links resources: the dotted paths to the rows, to the ids in a row, and to a parent. The owner of the
+parent resource can see the resources with those ids."""
 _MAX_DEPTH = 3
-"""A VPN connection belongs to a gateway, which belongs to a VPC; a damaged file may have circles."""
+"""The limit for following parents, such as VPN connection, gateway, VPC; a damaged file may have cycles."""
 
 
 class Accounts:
-    """The accounts of one snapshot; its rows are searched only when an owner is asked for."""
+    """The owners of a snapshot's resources. The rows are searched only when an owner is first needed.
+
+    `read` has the ids of the accounts that were read, including `home`.
+    """
 
     def __init__(self, snapshot: Row, home: str) -> None:
-        """`home` is the account that collected the snapshot, "" if unknown."""
+        """Read the snapshot's notes on access; `home` is the account that collected it, empty if unknown."""
         self.home = home
         self._sections = snapshot.value
         access = snapshot.row(ACCESS_SECTION)
@@ -104,7 +110,7 @@ class Accounts:
                 self.hidden_ids[ACTIONS[section]] = hole.texts("values")
 
     def why_unread(self, action: str, identifiers: Collection[str]) -> str:
-        """Why the snapshot lacks something about these objects that this IAM action reads."""
+        """Return why the snapshot lacks the data that this IAM action reads about these resources."""
         is_answered = action in self._answered_actions
         for failed_action, asked_ids, why in self._holes:
             if failed_action == action and (not is_answered or set(asked_ids) & set(identifiers)):
@@ -115,22 +121,22 @@ class Accounts:
         return f"the snapshot has no answer of {action}"
 
     def owner_of(self, identifier: str) -> str:
-        """The account that owns an object, or else one that owns what it is part of; "" if unknown."""
+        """Return the account that owns a resource, or else one that owns its parent; empty if unknown."""
         if identifier in self._owners:
             return self._owners[identifier]
         viewers = self.viewers_of(identifier)
         return min(viewers & self.read or viewers, default="")
 
     def stated_owner(self, identifier: str) -> str:
-        """The account that AWS names as the owner of an object; "" if it names none."""
+        """Return the account that AWS names as the owner of a resource; empty if it names none."""
         return self._owners.get(identifier, "")
 
     def viewers_of(self, identifier: str) -> frozenset[str]:
-        """The owners of what the object is part of, or is used by: they see it too."""
+        """Return the accounts that can see a resource because they own what contains or uses it."""
         return frozenset(self._viewers(identifier, _MAX_DEPTH))
 
     def hidden_owner(self, identifier: str) -> str:
-        """The owner of an object, if that account was not read; else ""."""
+        """Return the owner of a resource if that account was not read; otherwise an empty string."""
         if not self.home:
             return ""
         owner = self.owner_of(identifier)
@@ -139,7 +145,10 @@ class Accounts:
         return owner
 
     def hides_members(self, group_id: str) -> bool:
-        """Whether the interfaces of a security group cannot be listed; a VPC's owner sees those of all participants."""
+        """Return whether no account that was read can list the interfaces of a security group.
+
+        The owner of a shared VPC can list those of all participants.
+        """
         return bool(self.hidden_owner(group_id)) and self.viewers_of(group_id).isdisjoint(self.read)
 
     @cached_property
@@ -150,7 +159,7 @@ class Accounts:
 
     @property
     def unread_neighbors(self) -> tuple[str, ...]:
-        """Those of them that were not read."""
+        """The accounts in `neighbors` that were not read; empty if the home account is unknown."""
         if not self.home:
             return ()
         return tuple(account for account in self.neighbors if account not in self.read)
@@ -169,19 +178,20 @@ class Accounts:
 
     @cached_property
     def _owners(self) -> dict[str, str]:
-        return dict(self._pairs(_OWNER_FIELDS))
+        return dict(self._ids_with_values(_OWNER_FIELDS))
 
     @cached_property
     def _parents(self) -> dict[str, set[str]]:
         parents: dict[str, set[str]] = {}
-        for identifier, parent in self._pairs(_PARENT_FIELDS):
+        for identifier, parent in self._ids_with_values(_PARENT_FIELDS):
             parents.setdefault(identifier, set()).add(parent)
         for table_id, routes in self._transit_routes.items():
             for list_id in _texts_at({"Routes": routes}, "Routes.PrefixListId"):
                 parents.setdefault(list_id, set()).add(table_id)
         return parents
 
-    def _pairs(self, fields: tuple[tuple[str, str, str], ...]) -> Iterator[tuple[str, str]]:
+    def _ids_with_values(self, fields: tuple[tuple[str, str, str], ...]) -> Iterator[tuple[str, str]]:
+        """Yield each resource id with its owner or parent, from the places that `fields` lists."""
         for rows_path, id_path, value_path in fields:
             for row in _values_at(self._sections, rows_path):
                 for value in _texts_at(row, value_path):
@@ -193,7 +203,7 @@ def _texts_at(row: object, path: str) -> list[str]:
 
 
 def _values_at(row: object, path: str) -> list[object]:
-    """The values under keys that are joined by dots; a list stands for its elements."""
+    """Return all values at a dotted path of keys; each list on the way is replaced by its elements."""
     values = [row]
     for key in path.split("."):
         members = [value.get(key) for value in values if isinstance(value, Mapping)]
