@@ -18,7 +18,10 @@ IMPORT_RECORD = "key-imported-into-kms"
 
 
 def check_no_backing_key(keys: Iterable[Key]) -> None:
-    """Raise Conflict if one of the keys backs a KMS key: a non-extractable AES key with a label of KMS."""
+    """Raise Conflict if one of the keys is the key material of a KMS key in a custom key store.
+
+    KMS makes such keys as AES keys that are not extractable, and labels them with the ARN of the KMS key.
+    """
     for key in keys:
         if key.key_type == "AES" and "extractable" not in key.attributes and is_kms_label(text(key.identity.label)):
             why = "it is the key material of a KMS key, which would stop working"

@@ -19,7 +19,12 @@ _MOST_NAMED = 5
 def backup_warnings(
     backups: Iterable[Backup], retention_days: int | None, keys: Sequence[Key], origins: KeyOrigins
 ) -> Iterator[str]:
-    """Yield warnings that say which keys the latest backup lacks or may lack, and when it expires."""
+    """Yield warnings that say which keys the latest READY backup lacks or may lack, and when it expires.
+
+    Args:
+        retention_days: How long the cluster keeps its backups.
+        origins: When each key was created, imported or first seen.
+    """
     ready_by_time = {
         backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created
     }
