@@ -12,6 +12,7 @@ from support.access.approvers import approvers
 from support.access.hardened_cluster import assert_hardened, create_keys_to_wrap, hardening_page
 from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import Rehearsal, rehearsal
+from support.shown_output import compares_output
 
 pytestmark = pytest.mark.xdist_group("hardened")
 
@@ -29,6 +30,7 @@ def test_a_locked_approver_is_unlocked_and_keeps_mfa_and_the_registration(lab):
     assert_hardened()
 
 
+@compares_output("hardening", "Trust a wrapping key")
 def test_a_wrapping_key_is_trusted_as_the_manual_says(lab):
     create_keys_to_wrap()
     page = hardening_page(lab, "trusted=true")

@@ -10,6 +10,8 @@ import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import STOCK_PYTHON, MemoryConsoles
 from support.initialization import certificates
+from support.manual_in_memory import Reader
+from support.shown_output import compares_output
 from support.world import NOW, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
@@ -40,6 +42,13 @@ def test_the_check_names_the_fix_and_still_passes(world):
     ran = hsmctl(world, "client", "check", "app1")
     assert ran.code == ExitCode.OK
     assert f"not possible on app1: {MISSING}\n   next: hsmctl client fix app1 --packages-only" in ran.out
+
+
+@compares_output("client-hosts", "Key operations")
+def test_the_packages_are_installed_as_the_manual_shows(world, tmp_path):
+    reader = Reader(world, tmp_path)
+    reader.replacements["--packages-only"] = "--packages-only --wheels ."
+    reader.follow()
 
 
 def test_a_login_without_root_installs_the_packages(world, tmp_path):

@@ -13,6 +13,16 @@ import click
 import pytest
 from hsmctl.screens.state.command_list import ALL
 from support import fork_server
+from support.shown_output import (
+    Example,
+    assert_printed,
+    block_examples,
+    blocks_by_procedure,
+    compared_procedures,
+    compares_output,
+    first_mismatch,
+    is_about_lab,
+)
 
 import hsmctl
 from hsmctl.app.commands.help import _CHAPTERS
@@ -20,21 +30,16 @@ from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
 from hsmctl.base.settings.keys import CLIENT_KEYS, CONTEXT_KEYS, TOKEN_KEYS, UI_KEYS
+from hsmctl.cluster.io.certificate_chain import PUBLISHED_ROOTS
 from hsmctl.net.rules.finding import FindingCode
 
 MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}
-TAKES_DOWN = re.compile(r"lab (down|reset)")
 ADD_KEYS = ("lab", "keys", "key-tasks", "README")
 """These run last, because the others show the number of keys in a new lab. The README replaces the lab."""
 HAS_OWN_CONTEXT = "key-tasks"
 """This page makes an ordinary context. Its lab has no keys, so that its many commands take half the time."""
-VARIES = re.compile(
-    r"\b(?:cluster|hsm|backup|sg|sgr|eni|subnet|vpc|acl|rtb|i)-(?=[a-z]*\d|[a-z]{11}\b)[a-z0-9]{8,}"  # ids
-    r"|\b[0-9a-f]{16,}\b|\b\d+\.\d+\.\d+\.\d+"  # ids of keys, addresses
-    r"|\d{4}-\d\d-\d\d|\b\d\d:\d\d(?::\d\d)?|\b[\d.]+ (?:ms|s|min)\b"  # times
-)
 CONTEXT = click.Context(root, info_name="hsmctl")
 
 
@@ -56,10 +61,15 @@ def choices(noun: str, verb: str, name: str) -> list[str]:
     return [str(each) for each in found.type.to_info_dict()["choices"]]
 
 
-def examples(text: str) -> list[list[tuple[str, str]]]:
+def examples(text: str) -> list[list[Example]]:
     """The lines that a reader types, each with the output shown below it, block by block."""
-    blocks = re.findall(r"```console\n(.*?)```", text, re.S)
-    return [re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.M) for block in blocks]
+    return [block_examples(block) for block in re.findall(r"```console\n(.*?)```", text, re.S)]
+
+
+def blocks_on_lab(name: str) -> list[list[Example]]:
+    """The blocks of a page that this file runs: those about the lab, and those whose page sets up their context."""
+    in_own_context = examples(TEXTS["README"].split("\n## ")[1]) + examples(TEXTS[HAS_OWN_CONTEXT])
+    return [block for block in examples(TEXTS[name]) if is_about_lab(block) or block in in_own_context]
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -189,21 +199,45 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
 
 @pytest.mark.parametrize("name", [*(name for name in TEXTS if name not in ("commands", *ADD_KEYS)), *ADD_KEYS])
 def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, str], tmp_path: Path) -> None:
-    blocks = examples(TEXTS[name])
-    in_own_context = examples(TEXTS["README"].split("\n## ")[1]) + examples(TEXTS[HAS_OWN_CONTEXT])
-    skipped = [block for block in blocks if not (runs(block) or block in in_own_context)]
-    assert not [line for block in skipped for line, shown in block if shown], "output is not checked"
-    steps = [step for block in blocks if block not in skipped for step in block]
+    steps = [example for block in blocks_on_lab(name) for example in block]
     script = "".join(f"{{ {line}\n}} >{n}.printed 2>&1; echo $? >{n}.code\n" for n, (line, _) in enumerate(steps))
     if name == HAS_OWN_CONTEXT:
         script = f"hsmctl lab reset --yes && hsmctl lab up --hsms 2 --seed-keys 0 || exit\n{script}"
     if "HSMCTL_STATE_HOME=" in script:  # a reader's lab is in the state folder, and is not found from another
         script = f"unset HSMCTL_LAB_HOME\n{script}"
     subprocess.run(["bash", "-c", script], env=environment, cwd=tmp_path, check=True)
-    for n, (line, shown) in enumerate(steps):
+    for n, example in enumerate(steps):
         printed = (tmp_path / f"{n}.printed").read_text()
-        assert (tmp_path / f"{n}.code").read_text().strip() == expected(line), f"$ {line}\n{printed}"
-        assert not shown or matches(shown, printed), f"$ {line}\n{printed}"
+        assert int((tmp_path / f"{n}.code").read_text()) == example.exit_code, f"$ {example.line}\n{printed}"
+        assert_printed(example, printed)
+
+
+def test_all_shown_output_is_compared() -> None:
+    compared = compared_procedures()
+    not_compared = []
+    for name, text in TEXTS.items():
+        on_lab = blocks_on_lab(name)
+        for procedure, blocks in blocks_by_procedure(text).items():
+            shows_output = any(example.shown for block in blocks if block not in on_lab for example in block)
+            if shows_output and (name, procedure) not in compared:
+                not_compared.append((name, procedure))
+    assert not not_compared, "no test has @compares_output for these"
+
+
+@pytest.mark.parametrize("name", TEXTS)
+def test_output_stands_only_in_console_blocks(name: str) -> None:
+    no_output = ("Host i-*", *PUBLISHED_ROOTS.values())  # an SSH configuration, and the fingerprint that AWS publishes
+    for language, block in re.findall(r"(?ms)^ *```(\w*)\n(.*?)^ *```", TEXTS[name]):
+        if language in ("", "text"):
+            assert block.startswith(no_output)
+        elif language != "console":
+            assert not block.startswith("$ ")
+
+
+def test_a_test_fails_if_it_leaves_out_the_output_of_its_procedure() -> None:
+    test_without_commands = compares_output("clusters", "Retire a cluster")(lambda: None)
+    with pytest.raises(AssertionError, match="the output was not compared"):
+        test_without_commands()
 
 
 @pytest.mark.parametrize("task", PAGES["key-tasks"].split("\n## ")[1:], ids=lambda task: task.partition("\n")[0])
@@ -221,26 +255,16 @@ def test_every_key_task_is_run_and_checked_by_another_program(task: str) -> None
         ("× 1 key is missing", False),
         ("× 2 keys are missing …", False),
         ("✓ 1 key is missing …", False),
+        ("… missing … wait", True),
+        ("… wait … missing …", False),
+        ("1 key is missing …", False),
     ],
 )
 def test_shown_output_may_differ_only_in_ids_times_and_what_it_leaves_out(shown: str, same: bool) -> None:
-    assert matches(shown, "× 1 key is missing on hsm-mtbqym4hu3x\n  since 09:15\n  Next    wait\n") is same
+    printed = "× 1 key is missing on hsm-mtbqym4hu3x\n  since 09:15\n  Next    wait\n"
+    assert (first_mismatch(shown, printed) is None) is same
 
 
-def runs(block: list[tuple[str, str]]) -> bool:
-    """Whether every command of the block is about the lab, or needs none."""
-    ours = [line for line, _ in block if re.search("hsmctl(?!-lab/)", line)]
-    in_lab = all(re.search(r"--lab\b|hsmctl (lab|explain|integration guide|posture verify) ", line) for line in ours)
-    return bool(ours) and in_lab and not any(map(TAKES_DOWN.search, ours))
-
-
-def matches(shown: str, printed: str) -> bool:
-    """Whether this is all of the output, apart from spacing, ids and times; `…` stands for any text."""
-    wanted, found = ("".join(VARIES.sub("*", " ".join(text.split())).split()) for text in (shown, printed))
-    return re.fullmatch(".*".join(map(re.escape, wanted.split("…"))), found) is not None
-
-
-def expected(line: str) -> str:
-    """The exit code that stands behind a command, else 0."""
-    found = re.search(r"# exit (\d+)", line)
-    return found[1] if found else "0"
+def test_the_progress_line_of_a_terminal_is_no_output() -> None:
+    printed = "\r\x1b[K● status (1 s)\r\r\x1b[K● status (2 s)\r\r\x1b[K✓ No problems\n"
+    assert first_mismatch("✓ No problems", printed) is None

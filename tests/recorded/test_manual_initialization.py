@@ -3,11 +3,13 @@
 from support.forked_runs import Operator
 from support.lab.rehearsal import rehearsal
 from support.manual_page import PASSPHRASE, ManualPage, prepare_reader
+from support.shown_output import compares_output
 
 CONFIG = "prod.toml"
 READER = Operator({"": PASSPHRASE}, confirms=True)
 
 
+@compares_output("first-cluster", "Initialize step by step")
 def test_the_separate_commands_end_with_a_cluster_that_passes_the_sync_check() -> None:
     with rehearsal("--empty --zones 2 --closed-groups") as lab:
         prepare_reader(lab)

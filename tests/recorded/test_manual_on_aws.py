@@ -15,6 +15,7 @@ import pytest
 from support.forked_runs import Ended, Operator, data, hsmctl, shell
 from support.lab.rehearsal import Rehearsal, rehearsal
 from support.manual_page import PASSPHRASE, ManualPage, prepare_reader
+from support.shown_output import compares_output
 
 from hsmctl.cluster.io.certificate_chain import PUBLISHED_ROOTS
 
@@ -95,6 +96,7 @@ def application(lab: Rehearsal, pin: str) -> Iterator[Application]:
         yield running
 
 
+@compares_output("first-cluster", "Create a cluster")
 def test_create_a_cluster(lab: Rehearsal) -> None:
     page = procedure(lab, "first-cluster", "What you need")
     page.allow_only()
@@ -110,20 +112,23 @@ def test_create_a_cluster(lab: Rehearsal) -> None:
     assert {"admin", "admin2", "app"} <= set(output(results, "user list").split())
 
 
+@compares_output("connect", "Set up a context")
 def test_connect_to_an_existing_cluster(lab: Rehearsal) -> None:
-    page = ManualPage(
-        "first-look",
-        lab,
-        "first-look.toml",
-    )
+    replies = {
+        r"SSH name of .*\]: ": "app1.internal",
+        r"Where is the password of app\? \[skip\]: ": "secretsmanager:hsm/app",
+        r".*\]:? ": "",
+    }
+    page = ManualPage("first-look", lab, "first-look.toml", Operator({}, replies=replies))
+    page.replacements["config setup"] = "config setup --emulator"
     page.allow_only("viewer", options="--secret secretsmanager:hsm/app")
-    answers = "--host app1=app1.internal --password-source app=secretsmanager:hsm/app --test-passwords"
-    assert "No differences found" in page.type(f"hsmctl config setup {answers} --emulator").text
+    page.leave_out("iam policy viewer")  # attached above, with the password
     results = page.follow()
     assert "No problems in 1 cluster" in results["hsmctl status"].text
     assert json.loads((lab.folder / "report.json").read_text())["environment"] == "lab"
 
 
+@compares_output("client-hosts", "Add a client host")
 def test_add_a_client_host(lab: Rehearsal) -> None:
     page = procedure(lab, "client-hosts", "Add a client host", "scaler")
     page.follow(until="client add")
@@ -132,6 +137,7 @@ def test_add_a_client_host(lab: Rehearsal) -> None:
     assert "connected to 2 of 2 ACTIVE HSMs" in output(results, "client add")
 
 
+@compares_output("users", "Manage an application's password")
 def test_the_password_of_an_application_is_rotated_while_it_can_always_sign(lab: Rehearsal) -> None:
     page = procedure(lab, "users", "Manage an application's password", "provisioner")
     results = page.follow(until="user create billing2")
@@ -158,6 +164,7 @@ def test_the_password_of_an_application_is_rotated_while_it_can_always_sign(lab:
     assert "billing crypto-user no full" in output(results, "user list")
 
 
+@compares_output("sync", "If a key is missing")
 def test_a_missing_key(lab: Rehearsal) -> None:
     with application(lab, f"app:{password('hsm/app')}") as orders:
         assert orders.succeeds("key generate-symmetric aes --label orders-kek --key-length-bytes 32")
@@ -178,6 +185,7 @@ def test_a_missing_key(lab: Rehearsal) -> None:
     assert {good, faulty} & set(hsms_by_zone("orders")) == {good}
 
 
+@compares_output("clusters", "Replace a failed HSM")
 def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     failed, good = hsms_by_zone("orders")
     hsmctl(f"lab fault inject node-down --hsm {failed}")
@@ -192,6 +200,7 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     assert {failed, good} & set(hsms_by_zone("orders")) == {good}
 
 
+@compares_output("recovery", "Restore a backup")
 def test_restore_a_backup(lab: Rehearsal) -> None:
     page = procedure(lab, "recovery", "Restore a backup", "provisioner")
     page.replacements[EXAMPLE_BACKUP] = re.search(r"backup-\w+", page.run("backup list").text)[0]
@@ -202,19 +211,26 @@ def test_restore_a_backup(lab: Rehearsal) -> None:
     assert "connected to 2 of 2 ACTIVE HSMs" in output(page.follow(), "client add")
 
 
+@compares_output("security", "Where passwords are kept")
 def test_unattended_use(lab: Rehearsal) -> None:
-    shared = password("hsm/admin")
     page = ManualPage("unattended", lab, CONFIG)
     page.replacements["ROLE"] = "provisioner"
     page.leave_out("operation resume ID")  # tests/access/test_password_change.py interrupts the change
     page.follow()
+    page.type("hsmctl -c prod user create ann --role crypto-user --cluster restored --sink ssm:/hsm/ann")
+
+
+@compares_output("clusters", "Change a password that clusters share")
+def test_change_a_password_that_clusters_share(lab: Rehearsal) -> None:
+    shared = password("hsm/admin")
     moving = procedure(lab, "clusters", "Change a password that clusters share")
     moving.replacements["staging"] = "restored"
     moving.follow(until="timeline")
     assert password("hsm/admin") == shared != password("hsm/restored/admin")
-    page.type("hsmctl -c prod user create ann --role crypto-user --cluster restored --sink ssm:/hsm/ann")
 
 
+@compares_output("clusters", "Use several clusters in one context")
+@compares_output("first-cluster", "With an offline CA")
 def test_several_clusters_in_one_context_the_second_with_an_offline_ca(lab: Rehearsal) -> None:
     page = procedure(lab, "clusters", "Use several clusters in one context", "provisioner")
     page.replacements["app1,app2"] = "app1"  # app2 has moved to the restored cluster
@@ -232,6 +248,7 @@ def test_several_clusters_in_one_context_the_second_with_an_offline_ca(lab: Rehe
     assert (lab.folder / "staging-ca.crt").exists()
 
 
+@compares_output("clusters", "Retire a cluster")
 def test_retire_a_cluster(lab: Rehearsal) -> None:
     page = procedure(lab, "clusters", "Retire a cluster", "scaler", "backup", "break-glass")
     results = page.follow(until="backup retain")

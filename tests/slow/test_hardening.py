@@ -16,6 +16,7 @@ from support.access.hardened_cluster import OPERATOR, assert_hardened, create_ke
 from support.forked_runs import ANY, data, hsmctl, shell
 from support.lab.rehearsal import Rehearsal, rehearsal
 from support.manual_page import ManualPage
+from support.shown_output import compares_output
 
 pytestmark = pytest.mark.slow
 MOST_ROUNDS = 6
@@ -102,6 +103,14 @@ def test_every_job_can_be_done_after_the_advice(lab):
     do_every_job(lab)
 
 
+@compares_output(
+    "hardening",
+    "An approver leaves",
+    "A key file is lost",
+    "An admin forgot the password",
+    "Renew a client certificate",
+    "Replace the clients' CA",
+)
 @pytest.mark.parametrize("lab", ["--hardened --hsms 3 --clients 2"], indirect=True)
 def test_every_job_can_be_done_on_a_hardened_lab(lab):
     for suffix in ("pem", "key"):
@@ -109,6 +118,7 @@ def test_every_job_can_be_done_on_a_hardened_lab(lab):
     do_every_job(lab)
 
 
+@compares_output("hardening", "Harden a new cluster")
 @pytest.mark.parametrize("lab", ["--hsms 2 --azs 2 --clients 2 --closed-groups"], indirect=True)
 def test_the_manual_hardens_a_new_cluster(lab):
     hardening_page(lab).follow(until="user create carol")

@@ -20,7 +20,7 @@ import time
 import warnings
 from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import chdir, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
@@ -64,10 +64,15 @@ class Operator:
     confirms: bool = False
     quits_at: str = ""
     """Leaves the terminal UI when it shows this text."""
+    replies: Mapping[str, str] = field(default_factory=dict)
+    """The answers to other questions, by a regular expression for the whole question."""
 
     def answer(self, line: str, *, hidden: bool) -> str | None:
         if hidden:
             return next((typed for end, typed in self.passwords.items() if line.endswith(f"{end}: ")), None)
+        for question, reply in self.replies.items():
+            if re.fullmatch(question, line.rpartition("\x1b[K")[2]):
+                return reply
         asked = re.search(r"Type (\S+) to \w+: $", line)
         return asked[1] if asked and self.confirms else None
 

@@ -3,6 +3,7 @@
 The steps of a page are its TOML blocks, its console blocks, and the commands in its sentences. They run as printed,
 except that example ids and addresses become the lab's and every context gets `emulator = true`. Addresses are also
 the region, the place of the SSH configuration, and that of /opt/cloudhsm. An `sh` block is for another machine.
+In a test with `compares_output`, each command must also print what the page shows.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from zipfile import ZipFile
 from support.aws.attached_policies import AttachedPolicies
 from support.forked_runs import Ended, Operator, hsmctl, shell
 from support.lab.rehearsal import Rehearsal
+from support.shown_output import Example, block_examples, compare_output, replace_words
 
 from hsmctl.base.manual_pages import manual_text
 
@@ -40,6 +42,8 @@ _ONLY_EMULATOR = 'default_context = "emulator"\n[context.emulator]\nemulator = t
 class Step:
     text: str
     is_toml: bool = False
+    shown: str = ""
+    """The output below a command."""
 
 
 class ManualPage:
@@ -106,7 +110,7 @@ class ManualPage:
     def configure(self, toml: str) -> None:
         """Add settings to the configuration file."""
         document = tomllib.loads(self._config.read_text()) if self._config.exists() else {}
-        _merge(document, tomllib.loads(self._replaced(toml)))
+        _merge(document, tomllib.loads(replace_words(toml, self.replacements)))
         for context in document["context"].values():
             context["emulator"] = True
             context["ssh_config"] = str(self._lab.folder / ".ssh" / "config")  # ssh does not look in HOME
@@ -117,7 +121,7 @@ class ManualPage:
 
     def type(self, line: str, code: int = 0) -> Ended:
         """Run a command line with the page's configuration, also one that the page does not print."""
-        program, *words = shlex.split(self._replaced(line), comments=True)
+        program, *words = shlex.split(replace_words(line, self.replacements), comments=True)
         if program == "openssl":  # without a terminal, it reads a passphrase from standard input
             ended = shell(shlex.join(("setsid", "--wait", program, *words)), (code,), f"{PASSPHRASE}\n" * 2)
             return Ended(ended.returncode, ended.stdout, ended.stderr, seconds=0, cpu=0, mebibytes=0)
@@ -142,10 +146,9 @@ class ManualPage:
 
     def _run(self, step: Step, code: int | None = None) -> Ended:
         self.steps.remove(step)
-        if code is None:
-            comment = re.search(r"# exit (\d+)", step.text)
-            code = int(comment[1]) if comment else 0
-        ended = self.type(step.text, code)
+        example = Example(step.text, step.shown)
+        ended = self.type(step.text, example.exit_code if code is None else code)
+        compare_output(example, ended.text, self.replacements)
         if "config set clients." in step.text:
             self.configure("")  # the new host needs the lab's paths
         return ended
@@ -154,11 +157,6 @@ class ManualPage:
         matching = [step for step in self.steps if text in step.text]
         assert matching, f"no step with {text!r} is left"
         return matching[0]
-
-    def _replaced(self, text: str) -> str:
-        for example, replacement in self.replacements.items():
-            text = text.replace(example, replacement)
-        return text
 
 
 def prepare_reader(lab: Rehearsal) -> None:
@@ -187,9 +185,8 @@ def _steps(page: str) -> Iterator[Step]:
         elif match["language"] == "toml":
             yield Step(match["block"], is_toml=True)
         elif match["language"] == "console":
-            for line in match["block"].splitlines():
-                assert line.startswith("$ "), "shown output is not compared"
-                yield Step(line.removeprefix("$ "))
+            for example in block_examples(match["block"]):
+                yield Step(example.line, shown=example.shown)
 
 
 def _example_ids(lab: Rehearsal) -> dict[str, str]:

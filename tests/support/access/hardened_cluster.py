@@ -17,6 +17,7 @@ def hardening_page(lab: Rehearsal, first_step: str = "") -> ManualPage:
     os.umask(0o077)
     page = ManualPage("hardening", lab, lab.config.name, OPERATOR)
     page.replacements["/etc/hsm"] = str(lab.folder)
+    page.leave_out("quorum sign")  # `approvers` signs
     while first_step not in page.steps[0].text:
         del page.steps[0]
     return page
