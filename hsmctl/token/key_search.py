@@ -1,7 +1,11 @@
-"""Finds single keys, and what belongs to them, without listing a token.
+"""Finds keys by name, and the objects related to them, without listing the whole token.
 
-A listing reads every key, which takes minutes on a large cluster and loads its HSMs. The rules about names and pairs
-give the same answers for a few objects, if these include everything that shares a label, an id or a public value.
+A full listing takes minutes on a large cluster and loads its HSMs. `KeySearch` instead collects everything that shares
+a label, an id or a public value with the wanted keys. On those few objects, the rules for names (`rules/key_name.py`)
+and for pairs (`rules/key_pairs.py`) give the same answers as on all. It falls back to a listing if the token cannot
+search, or if too many searches are needed.
+
+A *half* is the private or the public key of a pair.
 """
 
 from __future__ import annotations
@@ -19,10 +23,10 @@ from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, check_value, group_
 from hsmctl.token.rules.return_values import LOST
 
 MOST_SEARCHES = 50
-"""More searches take longer than a listing of 10,000 keys."""
+"""The limit above which a full listing is used, because more searches take longer than listing 10,000 keys."""
 _PAIR_CLASSES = (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
 _SEARCHABLE_TYPES = {name: number for number, name in KEY_TYPES.items() if name in ("RSA", "EC")}
-"""CloudHSM has numbers of its own for the other types of pairs."""
+"""The key types that are searched by CKA_KEY_TYPE. For other types of pairs, CloudHSM has numbers of its own."""
 
 
 class KeySource(Protocol):
@@ -78,7 +82,7 @@ class KeySearch:
 
     @property
     def keys(self) -> tuple[Key, ...]:
-        """Return all objects that were found so far; equal ones as often as the token has them."""
+        """All objects found so far. Equal ones appear as often as the token has them."""
         return tuple(self._objects.elements())
 
     def list_all(self) -> None:
@@ -114,14 +118,14 @@ class KeySearch:
         templates = [_name_templates(name.uri.label, name.uri.key_id) for name in names]
         if not all(templates):
             self.list_all()
-        candidates = self.find_each(of_name[0] for of_name in templates if of_name)
+        candidates = self.find_each(name_templates[0] for name_templates in templates if name_templates)
         return [key for key in candidates if any(name.fits(key) for name in names)]
 
     def find_related(self, keys: Sequence[Key]) -> None:
         """Add the objects that share a label or an id with these keys, and the other halves of their pairs."""
         self._find_namesakes(keys)
         for key in keys:
-            if key.identity.object_class in _PAIR_CLASSES and not self._has_all and not self._is_joined(key):
+            if key.identity.object_class in _PAIR_CLASSES and not self._has_all and not self._has_other_half(key):
                 self._find_other_half(key)
 
     def find_candidates(self, names: Sequence[KeyName]) -> None:
@@ -132,17 +136,17 @@ class KeySearch:
             self.list_all()
 
     def find_one_more(self, use: str) -> None:
-        """Add a key with this use beyond those that were found, if the token has one."""
-        known = sum(use in key.attributes for key in self.keys)
-        if self._find({use: True}, known + 1) is None:
+        """Add one more key with the attribute `use`, such as `sign`, if the token has another."""
+        count = sum(use in key.attributes for key in self.keys)
+        if self._find({use: True}, count + 1) is None:
             self.list_all()
 
     def find_halves(self, key_type: str = "") -> None:
         """Add all private and public keys, or those of one type."""
-        of_type = {}
+        type_filter = {}
         if key_type in _SEARCHABLE_TYPES:
-            of_type["key_type"] = _SEARCHABLE_TYPES[key_type]
-        self.find_each({"class": CLASS_NUMBERS[half], **of_type} for half in _PAIR_CLASSES)
+            type_filter["key_type"] = _SEARCHABLE_TYPES[key_type]
+        self.find_each({"class": CLASS_NUMBERS[half], **type_filter} for half in _PAIR_CLASSES)
 
     def _find(self, template: Template, most: int | None = None) -> Sequence[Key] | None:
         """Add and return the objects that match; None if no search for them is possible or needed."""
@@ -155,31 +159,41 @@ class KeySearch:
         return self._results[name]
 
     def _find_namesakes(self, keys: Iterable[Key]) -> None:
-        """Follow labels and ids from half to half: another key with the same name may be the one that has the pair."""
+        """Add the objects that share a label or an id with these keys, and repeat for each new half.
+
+        Another key of the same name may be the one that really belongs to the pair.
+        """
         followed: set[Key] = set()
         waiting = list(keys)
         while waiting and not self._has_all:
             followed.update(waiting)
             identities = (key.identity for key in waiting)
             templates = (_name_templates(identity.label, identity.key_id) for identity in identities)
-            namesakes = self.find_each(template for of_key in templates for template in of_key)
+            namesakes = self.find_each(template for key_templates in templates for template in key_templates)
             waiting = [key for key in namesakes if key.identity.object_class in _PAIR_CLASSES and key not in followed]
 
-    def _is_joined(self, key: Key) -> bool:
-        """Return whether the key has its other half. Labels that are only alike may be those of further keys too."""
+    def _has_other_half(self, key: Key) -> bool:
+        """Return whether the key's other half has been found for certain.
+
+        Labels that are only similar, such as `tls:Private` and `tls:Public`, do not count: further keys may have them
+        too.
+        """
         private, public, joined_by = group_of(key, self.keys)
         if joined_by is JoinedBy.LABEL:
             return private.identity.label == public[0].identity.label
         return joined_by is not None
 
     def _find_other_half(self, key: Key) -> None:
-        """Search by value, as pairs of cloudhsm-cli need; if that proves nothing, read all halves of the key's type."""
+        """Search for the other half by public value, or else read all halves of the key's type.
+
+        Pairs that cloudhsm-cli creates share neither label nor id, so only their values link them.
+        """
         for template in self._value_templates(key):
             same_value = self._find(template) or ()
             self._find_namesakes(same_value)
-            # A search that misses the key itself does not work. Only public keys are sure to have a point.
+            # Trust a search only if it finds the key itself. A private key may lack the EC point.
             is_complete = key in same_value and "ec_point" not in template
-            if is_complete or self._is_joined(key):
+            if is_complete or self._has_other_half(key):
                 return
         self.find_halves(key.key_type)
         private, public, _ = group_of(key, self.keys)
@@ -207,7 +221,7 @@ def pair_of(token: Token, key: Key) -> KeyGroup:
 
 
 def _name_templates(label: bytes | None, key_id: bytes | None) -> list[Template]:
-    """Return a search for the id, which is rarely shared, and one for the label; none for an empty one."""
+    """Return a template for the id, which is rarely shared, then one for the label; none if it is empty."""
     names = {"id": key_id, "label": label}
     return [{name: value} for name, value in names.items() if value]
 

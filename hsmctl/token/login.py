@@ -1,4 +1,8 @@
-"""The crypto user that logs in to a token, and logins that were refused."""
+"""The values that describe a login to a token, and the record of one that was refused.
+
+`io/pin_breaker.py` stores a `RefusedLogin` for each PIN that a token rejects, and never tries that PIN again, so that
+the user is not locked.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from hsmctl.base.secret import Secret
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """The crypto user and where its password is; the PIN of PKCS#11 is `user:password`."""
+    """A crypto user and its password. CloudHSM's PKCS#11 PIN is `user:password`."""
 
     user: str
     password: Secret
@@ -21,7 +25,7 @@ class RefusedLogin:
     """A PIN that was refused and is not tried again."""
 
     cluster_or_token: str
-    """Whose user it is: the cluster's id, or the token's name."""
+    """The id of the cluster, or the name of the token, to which the user belongs."""
     user: str
     replica: str
     """The HSM or token that refused."""
@@ -29,6 +33,7 @@ class RefusedLogin:
     fingerprint: str
     """A keyed digest of the PIN."""
     source: str = ""
-    """For a refusal of the shared state, which has no fingerprint: where the password was read."""
+    """Where the password was read. It is set only for a refusal from the team's shared state, which has no
+    fingerprint."""
     is_outdated: bool = False
     """Whether another PIN of the user has been accepted or set since."""

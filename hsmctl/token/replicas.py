@@ -1,4 +1,9 @@
-"""Where the keys of a context can be asked: its PKCS#11 tokens, and in the lab each HSM."""
+"""Builds the replicas of a context from its settings, and explains what is missing if there are none.
+
+A *replica* is one place where keys can be read separately. It is usually a PKCS#11 token that an *entry* under `tokens`
+in the settings describes; CloudHSM's library shows a whole cluster as one token. In the lab, hsmctl's local emulation
+of CloudHSM, each HSM is a replica.
+"""
 
 from __future__ import annotations
 
@@ -31,11 +36,11 @@ from hsmctl.token.rules.agent_host import Unprepared
 from hsmctl.token.rules.replica import Replica
 
 LAB_PORT = 2223
-"""Where an HSM listens (user guide, security groups: 2223 to 2225)."""
+"""The port on which a lab HSM listens, as a real one does (user guide, security groups: 2223 to 2225)."""
 
 
 class MissingSetting(NamedTuple):
-    """Why a cluster has no token, and the setting that comes next."""
+    """Why a cluster has no token, and the hint on which setting to add."""
 
     why: str
     fix: str
@@ -47,7 +52,7 @@ class NoLibrary(Unprepared):
 
 def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
     """Return the HSMs of a lab's cluster, those that are still being created last."""
-    staying = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETE_IN_PROGRESS]
+    hsms = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETE_IN_PROGRESS]
     joining = HsmState.CREATE_IN_PROGRESS
     return tuple(
         Replica(
@@ -58,7 +63,7 @@ def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
             absent=f"it is {hsm.state}" if hsm.state is joining else "",
             hsm_type=cluster.hsm_type,
         )
-        for hsm in sorted(staying, key=lambda hsm: (hsm.state is joining, hsm.zone, hsm.hsm_id))
+        for hsm in sorted(hsms, key=lambda hsm: (hsm.state is joining, hsm.zone, hsm.hsm_id))
     )
 
 
@@ -78,9 +83,10 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
 
 
 def cluster_tokens(context: Context, cluster_id: str, host: str | None = None) -> tuple[Replica, ...]:
-    """Return the entries that name the cluster, and CloudHSM's libraries that name none, to check before a login.
+    """Return the tokens that may be this cluster; with `host`, only those on that client host.
 
-    With `host`, it is only the entries on that client host.
+    These are the entries that name the cluster, and CloudHSM libraries that name none. The latter get
+    `expected_cluster`, so that their cluster is checked before a login.
     """
     replicas = []
     for entry in context.tokens:
@@ -101,22 +107,28 @@ def as_crypto_user(replicas: Sequence[Replica], user: str) -> tuple[Replica, ...
     """
     if not user:
         return tuple(replicas)
-    chosen = []
+    changed_replicas = []
     for replica in replicas:
         if not replica.cluster_id:
             fix = "name a cluster with --cluster; or, if this token is one, " + set_token_cluster(replica.name)
             raise UsageError(f"cannot log in as {user}", f"token {replica.name} names no cluster", fix)
-        chosen.append(replace(replica, user=user))
-    return tuple(chosen)
+        changed_replicas.append(replace(replica, user=user))
+    return tuple(changed_replicas)
 
 
 def entry_replica(entry: TokenEntry) -> Replica:
-    """Return the token of an entry."""
+    """Return the replica for a token's entry in the settings."""
     return Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), cluster_id=entry.cluster)
 
 
 def missing_setting(context: Context, user: str = "") -> MissingSetting | None:
-    """Return what the settings of a cluster lack for a token without an entry; `user` replaces their crypto user."""
+    """Return what the settings lack to reach a cluster's keys without a token entry, or None.
+
+    That needs a client host and a crypto user.
+
+    Args:
+        user: A crypto user that replaces the context's.
+    """
     if not has_client_host(context):
         why = "AWS only counts them, for a sync check, and the context has no client host to log in to"
         return MissingSetting(why, client_hint(context, "host"))
@@ -139,7 +151,10 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
 
 
 def _add_softhsm_command(context: Context) -> Command:
-    """Return the command that adds this machine's SoftHSM. Only a context that it creates is allowed to change keys."""
+    """Return the command that adds this machine's SoftHSM as a token.
+
+    Without a current context, the command creates one that allows changes. An existing context keeps its `read_only`.
+    """
     library = find_softhsm(os.environ)
     settings = {"tokens.softhsm.module": str(library) if library else FILE}
     if context.name:
@@ -148,15 +163,15 @@ def _add_softhsm_command(context: Context) -> Command:
 
 
 def no_entry(cluster_id: str) -> MissingSetting:
-    """Return what a comparison of tokens lacks, which reads only those with an entry."""
-    add = set_token(NAME, module=FILE, host=HOST, cluster=cluster_id, user=USER, password=PASSWORD_SOURCE)
-    return MissingSetting("this check needs an entry for its PKCS#11 library", "add it: " + add)
+    """Return the hint for a cluster without a token entry, which a comparison of tokens cannot read."""
+    command = set_token(NAME, module=FILE, host=HOST, cluster=cluster_id, user=USER, password=PASSWORD_SOURCE)
+    return MissingSetting("this check needs an entry for its PKCS#11 library", "add it: " + command)
 
 
 def _address(entry: TokenEntry) -> str:
     """Return the token's address; a module with several tokens needs one of label, serial and slot."""
-    wanted = {"token": entry.label, "serial": entry.serial, "slot": "" if entry.slot is None else str(entry.slot)}
-    pairs = [f"{name}={quote(value, safe='')}" for name, value in wanted.items() if value]
+    selectors = {"token": entry.label, "serial": entry.serial, "slot": "" if entry.slot is None else str(entry.slot)}
+    pairs = [f"{name}={quote(value, safe='')}" for name, value in selectors.items() if value]
     pairs += [f"env={quote(f'{name}={value}', safe='')}" for name, value in entry.environment.items()]
     pairs += [f"init={quote(entry.init_parameters, safe='')}"] if entry.init_parameters else []
     query = f"?{'&'.join(pairs)}" if pairs else ""

@@ -1,6 +1,8 @@
-"""Verifies the signatures of one run of proofs, each only once and as soon as its replica has answered.
+"""Verifies the ECDSA signatures of a deep sync check early and in parallel, so that its result is not delayed.
 
-Faster replicas are verified while slower ones still use their keys; work left at the end delays the result.
+In such a check each *replica* (HSM or token) signs a challenge with its EC keys, and `rules/proof.py` judges the
+signatures once all replicas have answered. Here the signatures of a fast replica are verified while slower ones are
+still signing. The results are cached, so none is verified twice.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Signatures:
-    """Verifies the signatures of the run with one nonce."""
+    """Verifies the signatures of one check, whose challenges were derived from `nonce`."""
 
     def __init__(self, verifier: SignatureVerifier, nonce: bytes) -> None:
         self._fits = cache(verifier.fits)
@@ -30,20 +32,26 @@ class Signatures:
         self._nonce = nonce
 
     def foresee(self, reading: Reading) -> None:
-        """Verify a reading's signatures with its own public keys, on all processors: each takes a millisecond."""
+        """Verify one replica's signatures with its own public keys, and cache the results.
+
+        All processors are used, because each signature takes a millisecond.
+        """
         if isinstance(reading.outcome, Ok):
             verify = partial(verify_ahead, nonce=self._nonce, fits=self._fits, certify=self._certify)
             with ThreadPoolExecutor() as pool:
-                list(pool.map(verify, _shares(reading.outcome.value, os.cpu_count() or 1)))
+                list(pool.map(verify, _split_inventory(reading.outcome.value, os.cpu_count() or 1)))
 
     def settled(self, readings: Iterable[Reading]) -> tuple[Reading, ...]:
-        """The readings with all signatures verified, when every replica has answered."""
+        """Return the readings with all signatures verified. Call it when every replica has answered."""
         with ThreadPoolExecutor() as pool:
             return verify_signatures(readings, self._nonce, self._fits, self._certify, pool.map)
 
 
-def _shares(inventory: Inventory, count: int) -> list[Inventory]:
-    """The inventory without finished proofs, in so many parts; the halves of a pair stay together."""
+def _split_inventory(inventory: Inventory, count: int) -> list[Inventory]:
+    """Split the keys whose proofs are not yet digests into at most `count` inventories.
+
+    Keys with the same id, or without an id the same label, stay together, so that pairs are not separated.
+    """
     shares: list[list[Key]] = [[] for _ in range(count)]
     for key in inventory.keys:
         if key.proof and key.proof.kind is not ProofKind.DIGEST:

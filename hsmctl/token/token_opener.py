@@ -1,4 +1,9 @@
-"""Opens a token for one task: the first replica that answers, with a single login."""
+"""Runs one task of a `key` command on the first replica that answers, with a single login.
+
+A *replica* is a PKCS#11 token or, in the lab (hsmctl's emulation), one HSM of a cluster. Work that only reads may move
+on to the next replica if one fails; a change is never repeated on another. The functions below the class serve such
+tasks: they find a key by name, identify a token, and explain an unsupported mechanism.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ from hsmctl.token.rules.return_values import LOST
 
 T = TypeVar("T")
 Work = Callable[[Replica, Token], T]
-"""The work to do in a logged-in conversation."""
+"""A task that gets the replica and its logged-in token."""
 
 _logger = logging.getLogger(__name__)
 
@@ -38,39 +43,38 @@ class TokenOpener:
     clock: Clock
     tokens: Tokens
     login: Callable[[Replica], Login]
+    """Returns the user and password for a replica. It may prompt for the password."""
 
     def look(self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
-        """Run work that changes nothing on the first replica that answers; a lost session is opened again once.
+        """Run work that changes nothing on the first replica that answers, within `seconds`.
 
-        Each replica gets half of the remaining time, so that one that hangs does not use all of it.
+        A lost session is opened again once. Each replica but the last gets half of the remaining time, so that one that
+        hangs does not use all of it.
 
-        Raises:
-            Denied: A replica refused the login; the PIN is not tried on another.
-            Unreachable: No replica answered.
-            DeviceError: The token refused.
+        Raises Denied if a replica refuses the login, and the PIN is then not tried on another. Raises Unreachable if no
+        replica answers, and DeviceError if the token refuses the work.
         """
         error: HsmctlError = no_hsm_error()
         end = self.deadline(replicas, seconds)
-        asked = [replica for replica in replicas if not replica.absent]
-        for index, replica in enumerate(asked):
-            until = self.clock.monotonic() + time_share(end, self.clock, len(asked) - index - 1)
+        candidates = [replica for replica in replicas if not replica.absent]
+        for index, replica in enumerate(candidates):
+            replica_deadline = self.clock.monotonic() + time_share(end, self.clock, len(candidates) - index - 1)
             try:
-                return self._run_with_retry(replica, until, work)
+                return self._run_with_retry(replica, replica_deadline, work)
             except (Unreachable, NotInitialized) as unreachable:
                 error = unreachable
         raise error
 
     @contextmanager
     def opened(self, replicas: Sequence[Replica], seconds: float) -> Iterator[tuple[Replica, Token]]:
-        """Open the first replica that answers. Work on it is never repeated on another.
+        """Yield the first replica that answers, with its token. The work is never repeated on another.
 
-        Raises:
-            HsmctlError: As in `look`. After Unreachable during the work, the requested change may have been made.
+        Raises the errors of `read`. After Unreachable during the work, the requested change may have been made.
         """
         error: HsmctlError = no_hsm_error()
         deadline = self.deadline(replicas, seconds)
         with ExitStack() as stack:
-            for replica in (each for each in replicas if not each.absent):
+            for replica in (candidate for candidate in replicas if not candidate.absent):
                 try:
                     token = stack.enter_context(self.tokens.open(replica, self.login(replica), deadline))
                 except (Unreachable, NotInitialized) as unreachable:
@@ -81,13 +85,13 @@ class TokenOpener:
         raise error
 
     def change(self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
-        """Run work that changes something or uses a key on one replica (`opened`)."""
+        """Run work that changes something or uses a key, once, on the first replica that answers."""
         with self.opened(replicas, seconds) as (replica, token):
             return work(replica, token)
 
     def deadline(self, replicas: Sequence[Replica], seconds: float) -> float:
-        """Return the end of the time limit, which begins when the password has been typed."""
-        if first := next((each for each in replicas if not each.absent), None):
+        """Get the password, then return the monotonic time `seconds` later, so that typing does not count."""
+        if first := next((replica for replica in replicas if not replica.absent), None):
             self.login(first)
         return self.clock.monotonic() + seconds
 
@@ -122,18 +126,20 @@ def time_share(deadline: float, clock: Clock, others: int) -> float:
     It is half of the remaining time, whatever their number: logins and long lists take as long with 28 HSMs as with
     two.
     """
-    left = max(0.0, deadline - clock.monotonic())
+    seconds_left = max(0.0, deadline - clock.monotonic())
     if others:
-        return left / 2
-    return left
+        return seconds_left / 2
+    return seconds_left
 
 
 @contextmanager
 def explain_unsupported(token: Token, what: str, wanted: Sequence[str], instead: Sequence[str]) -> Iterator[None]:
-    """If the token refuses an operation as unsupported, explain what it lacks and which alternatives it has.
+    """If the token refuses an operation as unsupported, say what it lacks in the DeviceError.
 
-    Raises:
-        DeviceError: The token refused; `what` becomes the error's subject.
+    Args:
+        what: The start of the error's message.
+        wanted: The mechanisms of which the operation needs one.
+        instead: The mechanisms to mention as alternatives, if the token lists them.
     """
     try:
         yield
@@ -145,16 +151,16 @@ def explain_unsupported(token: Token, what: str, wanted: Sequence[str], instead:
 
 
 def permanent_identity(replica: Replica, token: Token) -> str:
-    """Return the token's permanent identity (`Replica.lasting`); outside a cluster, by its serial number."""
+    """Return the token's cluster id, or else its serial number, or else its name."""
     return replica.lasting("" if replica.cluster_id else token.objects.describe().serial)
 
 
 def exact_identity(replica: Replica, token: Token) -> str:
-    """Identify a token permanently; one without a serial number, such as NSS, by its address."""
-    known = permanent_identity(replica, token)
-    if known == replica.name != replica.cluster_id:
+    """Return `permanent_identity`, but identify a token without a serial number, like NSS, by address."""
+    identity = permanent_identity(replica, token)
+    if identity == replica.name != replica.cluster_id:
         return f"the address {_address_digest(replica.address)}"
-    return known
+    return identity
 
 
 @cache
@@ -170,23 +176,26 @@ def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), w
         Conflict: No object matches, none has a usable class, or several match.
     """
     search = KeySearch.on(token)
-    named = search.find_named([name])
+    matches = search.find_named([name])
     if (
         ObjectClass.PRIVATE in classes
         and ObjectClass.CERTIFICATE not in classes
         and name.uri == Uri(label=name.uri.label)
     ):
-        unnamed = _keys_of_alias(token, named)
+        unnamed = _keys_of_alias(token, matches)
         if len(unnamed) == 1:
             return unnamed[0]
-    if needs_other_half(name, named, classes):
-        search.find_related(named)
+    if needs_other_half(name, matches, classes):
+        search.find_related(matches)
     return choose(name, search.keys, classes, where)
 
 
-def _keys_of_alias(token: Token, found: Sequence[Key]) -> list[Key]:
-    """Find the private keys without a label behind a label that only certificates have, as keytool stores them."""
-    if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in found):
+def _keys_of_alias(token: Token, matches: Sequence[Key]) -> list[Key]:
+    """Return the unlabelled private keys that share an id with these certificates.
+
+    Java's keytool puts an alias only on the certificate. The result is empty if any of the objects is no certificate.
+    """
+    if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in matches):
         return []
-    ids = {key.identity.key_id for key in found} - {b""}
-    return [key for each in ids for key in token.objects.find({"class": 3, "id": each}) if not key.identity.label]
+    ids = {key.identity.key_id for key in matches} - {b""}
+    return [key for key_id in ids for key in token.objects.find({"class": 3, "id": key_id}) if not key.identity.label]

@@ -1,6 +1,8 @@
-"""Key operations over a conversation with a token agent.
+"""Turns operations on a token's keys into requests to its agent, and the replies into `Key` objects.
 
-Requests that may have changed something are never repeated here.
+The agent is the separate program that makes the PKCS#11 calls. An open `Token` (`agent_tokens.py`) offers the three
+classes here as `token.objects`, `token.uses` and `token.speed`, and gives them the function that sends a request.
+Requests and replies are JSON, with bytes in hex. A request that may have changed something is never repeated here.
 """
 
 from __future__ import annotations
@@ -39,24 +41,24 @@ ReadKeys = Callable[[Mapping[str, Any]], tuple[Key, ...]]
 
 
 class TokenObjects:
-    """Work with a token's objects."""
+    """Finds, reads, creates, changes and destroys a token's objects."""
 
     def __init__(self, ask: Ask, keys: ReadKeys) -> None:
         self._ask = ask
         self._keys = keys
 
     def find(self, template: Template, most: int | None = None) -> tuple[Key, ...]:
-        """The token objects that have all of these attributes, such as class, id or label; only `most` are read."""
+        """Return the token objects that have all attributes of the template; at most `most` are read."""
         return self._keys(self._ask("find", {"template": to_json(template), "most": most}))
 
     def values(self, key: Key) -> Mapping[str, bytes]:
-        """The public values of an object, such as modulus, ec_point or a certificate; never a secret value."""
+        """Return an object's public values, such as modulus, ec_point or a certificate; never a secret."""
         answer = self._ask("read", {"key": key_reference(key)})
         return {name: bytes.fromhex(value) for name, value in answer["values"].items()}
 
     def create(self, template: Template) -> Key:
         """Create a token object with these values."""
-        return self._one("create", {"template": to_json(template)})
+        return self._request_key("create", {"template": to_json(template)})
 
     def destroy(self, key: Key) -> None:
         """Destroy this object."""
@@ -64,25 +66,31 @@ class TokenObjects:
 
     def change(self, key: Key, template: Template) -> Key:
         """Change attributes of an object; CloudHSM's library refuses it for keys."""
-        return self._one("change", {"key": key_reference(key), "template": to_json(template)})
+        return self._request_key("change", {"key": key_reference(key), "template": to_json(template)})
 
     def describe(self, *, only_to_show: bool = False) -> TokenFacts:
-        """Describe the token and its mechanisms. Plans begin with this, so it refuses a host that cannot use keys."""
+        """Return the token's description and its mechanisms.
+
+        Plans begin with this request, so it fails on a client host that can only list keys, unless `only_to_show` is
+        set.
+        """
         raw = self._ask("token", {"only_to_show": only_to_show})
-        mechanisms = tuple(map(_mechanism_info, raw["mechanisms"]))
+        mechanisms = tuple(map(_parse_mechanism_info, raw["mechanisms"]))
         facts = {name: raw[name] for name in TokenFacts.__dataclass_fields__ if name != "mechanisms"}
         return TokenFacts(**facts, mechanisms=mechanisms)
 
     def probe(self) -> tuple[Tried, ...]:
         """Try every mechanism that hsmctl uses once, with session keys."""
-        return tuple(Tried(each["mechanism"], each["on"], each["ended"]) for each in self._ask("probe", {})["tried"])
+        return tuple(
+            Tried(trial["mechanism"], trial["on"], trial["ended"]) for trial in self._ask("probe", {})["tried"]
+        )
 
-    def _one(self, op: str, args: Mapping[str, object]) -> Key:
+    def _request_key(self, op: str, args: Mapping[str, object]) -> Key:
         return self._keys(self._ask(op, args))[0]
 
 
 class TokenUses:
-    """Use a token's keys."""
+    """Runs cryptographic operations with a token's keys. `by` is always the wrapping or base key."""
 
     def __init__(self, ask: Ask, keys: ReadKeys) -> None:
         self._ask = ask
@@ -90,56 +98,60 @@ class TokenUses:
 
     def use(self, how: str, key: Key, mechanism: Mechanism, data: bytes) -> KeyOutput:
         """Process data with a key; `how` is sign, encrypt or decrypt."""
-        named = {"key": key_reference(key), "mechanism": _mechanism(mechanism)}
-        return _output(self._ask("use", {**named, "how": how, "data": data.hex()}))
+        arguments = {"key": key_reference(key), "mechanism": _encode_mechanism(mechanism)}
+        return _parse_output(self._ask("use", {**arguments, "how": how, "data": data.hex()}))
 
     def verify(self, key: Key, mechanism: Mechanism, data: bytes, signature: bytes) -> bool:
-        """Whether the key made this signature of the data."""
-        named = {"key": key_reference(key), "mechanism": _mechanism(mechanism)}
-        return bool(self._ask("verify", {**named, "data": data.hex(), "signature": signature.hex()})["fits"])
+        """Return whether the key made this signature of the data."""
+        arguments = {"key": key_reference(key), "mechanism": _encode_mechanism(mechanism)}
+        return bool(self._ask("verify", {**arguments, "data": data.hex(), "signature": signature.hex()})["fits"])
 
     def mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> bytes:
-        """The signature or MAC of data that arrives in parts; the token computes the hash."""
+        """Return the signature or MAC of data that arrives in parts. The token computes the hash."""
         self._send_parts("sign", key, mechanism, parts)
         return bytes.fromhex(self._ask("mac-end", {})["data"])
 
     def verify_mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes], signature: bytes) -> bool:
-        """Whether the key made this signature or MAC of data that arrives in parts."""
+        """Return whether the key made this signature or MAC of data that arrives in parts."""
         self._send_parts("verify", key, mechanism, parts)
         return bool(self._ask("mac-end", {"how": "verify", "signature": signature.hex()})["fits"])
 
     def wrap(self, by: Key, key: Key, mechanism: Mechanism) -> KeyOutput:
-        """Wrap a key with another key."""
-        named = {"by": key_reference(by), "key": key_reference(key)}
-        return _output(self._ask("wrap", {**named, "mechanism": _mechanism(mechanism)}))
+        """Wrap `key` with the key `by`."""
+        references = {"by": key_reference(by), "key": key_reference(key)}
+        return _parse_output(self._ask("wrap", {**references, "mechanism": _encode_mechanism(mechanism)}))
 
     def unwrap(self, by: Key, data: bytes, mechanism: Mechanism, template: Template) -> Key:
         """Create a token key from wrapped data; the template needs class and key_type."""
-        wanted = dict(template)
-        named = {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
-        kind = {"class": wanted.pop("class"), "key_type": wanted.pop("key_type")}
-        return self._keys(self._ask("unwrap", {**named, **kind, "data": data.hex(), "template": to_json(wanted)}))[0]
+        attributes = dict(template)
+        arguments = {"by": key_reference(by), "mechanism": _encode_mechanism(mechanism)}
+        kind = {"class": attributes.pop("class"), "key_type": attributes.pop("key_type")}
+        return self._keys(
+            self._ask("unwrap", {**arguments, **kind, "data": data.hex(), "template": to_json(attributes)})
+        )[0]
 
     def derive(self, by: Key, mechanism: Mechanism, template: Template) -> Key:
         """Derive a secret token key; the template needs key_type and bits."""
-        wanted = dict(template)
-        named = {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
-        kind = {"key_type": wanted.pop("key_type"), "bits": wanted.pop("bits")}
-        return self._keys(self._ask("derive", {**named, **kind, "template": to_json(wanted)}))[0]
+        attributes = dict(template)
+        arguments = {"by": key_reference(by), "mechanism": _encode_mechanism(mechanism)}
+        kind = {"key_type": attributes.pop("key_type"), "bits": attributes.pop("bits")}
+        return self._keys(self._ask("derive", {**arguments, **kind, "template": to_json(attributes)}))[0]
 
     def agree(self, by: Key, mechanism: Mechanism, size: int) -> bytes:
         """Derive a secret of `size` bytes and return its value; nothing is stored."""
-        named = {"by": key_reference(by), "mechanism": _mechanism(mechanism)}
-        return bytes.fromhex(self._ask("derive", {**named, "key_type": 0x10, "bits": 8 * size, "value": True})["data"])
+        arguments = {"by": key_reference(by), "mechanism": _encode_mechanism(mechanism)}
+        return bytes.fromhex(
+            self._ask("derive", {**arguments, "key_type": 0x10, "bits": 8 * size, "value": True})["data"]
+        )
 
     def _send_parts(self, how: str, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> None:
-        self._ask("mac-begin", {"how": how, "key": key_reference(key), "mechanism": _mechanism(mechanism)})
+        self._ask("mac-begin", {"how": how, "key": key_reference(key), "mechanism": _encode_mechanism(mechanism)})
         for part in parts:
             self._ask("mac-update", {"how": how, "data": part.hex()})
 
 
 class TokenSpeed:
-    """Measure a token with a session key, which disappears with the conversation."""
+    """Measures a token's speed with a session key, which disappears when the token is closed."""
 
     def __init__(self, ask: Ask) -> None:
         self._ask = ask
@@ -151,16 +163,19 @@ class TokenSpeed:
 
     def measure(self, bench: Bench, seconds: float, threads: int) -> Speed:
         """Use the session key repeatedly, in several parallel sessions. Other keys cannot be used."""
-        how = {"how": bench.how, "mechanism": _mechanism(bench.mechanism), "data": bytes(bench.bytes).hex()}
-        raw = self._ask("bench", {**how, "handle": self._handle, "seconds": seconds, "threads": threads})
+        operation = {
+            "how": bench.how,
+            "mechanism": _encode_mechanism(bench.mechanism),
+            "data": bytes(bench.bytes).hex(),
+        }
+        raw = self._ask("bench", {**operation, "handle": self._handle, "seconds": seconds, "threads": threads})
         return Speed(count=raw["count"], began=raw["began"], seconds=raw["seconds"], latencies=tuple(raw["latencies"]))
 
 
 def key_reference(key: Key) -> dict[str, object]:
-    """The reference by which the agent finds exactly one object.
+    """Return the description by which the agent finds exactly this object.
 
-    Raises:
-        Conflict: hsmctl does not support this object class.
+    Raises Conflict if hsmctl does not support the object's class.
     """
     if key.identity.object_class is ObjectClass.OTHER:
         raise Conflict(
@@ -179,11 +194,11 @@ def key_reference(key: Key) -> dict[str, object]:
 
 
 def to_json(template: Template) -> dict[str, bool | int | str]:
-    """Attributes as JSON values, with bytes in hex."""
+    """Convert attributes to JSON values, with bytes in hex."""
     return {name: value.hex() if isinstance(value, bytes) else value for name, value in template.items()}
 
 
-def _mechanism(mechanism: Mechanism) -> dict[str, object]:
+def _encode_mechanism(mechanism: Mechanism) -> dict[str, object]:
     return {
         "name": mechanism.name,
         "hash": mechanism.hash,
@@ -200,8 +215,8 @@ def _mechanism(mechanism: Mechanism) -> dict[str, object]:
     }
 
 
-def _mechanism_info(raw: Mapping[str, Any]) -> MechanismInfo:
-    """A listed mechanism. It is named here, because a client host may lack python-pkcs11."""
+def _parse_mechanism_info(raw: Mapping[str, Any]) -> MechanismInfo:
+    """Convert a listed mechanism. Its name is looked up here, because a client host may lack python-pkcs11."""
     name = raw["name"] or _standard_mechanisms().get(raw["number"], f"0x{raw['number']:08X}")
     return MechanismInfo(**{**raw, "name": name, "uses": tuple(raw["uses"])})
 
@@ -213,26 +228,25 @@ def _standard_mechanisms() -> Mapping[int, str]:
     return {int(mechanism): mechanism.name.lstrip("_") for mechanism in pkcs11.Mechanism}
 
 
-def _output(answer: Mapping[str, Any]) -> KeyOutput:
+def _parse_output(answer: Mapping[str, Any]) -> KeyOutput:
     return KeyOutput(bytes.fromhex(answer["data"]), bytes.fromhex(answer.get("iv", "")))
 
 
 def parse_keys(reply: Mapping[str, Any], vendor: str) -> tuple[Key, ...]:
-    """The keys that a reply lists; `vendor` is the token's manufacturer.
+    """Return the keys that a reply lists, without unreadable ones. `vendor` is the token's manufacturer.
 
-    Raises:
-        Malformed: A field is missing or has the wrong type.
+    Raises Malformed if a field is missing or has the wrong type.
     """
     try:
-        return tuple(_key(raw, vendor) for raw in reply["keys"] if "unreadable" not in raw)
+        return tuple(_parse_key(raw, vendor) for raw in reply["keys"] if "unreadable" not in raw)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise Malformed(f"an invalid key in the reply: {error!r}") from error
 
 
-def _key(raw: Mapping[str, Any], vendor: str) -> Key:
-    """One listed key. Equal keys of several replicas share one object, which saves memory and makes comparing fast."""
+def _parse_key(raw: Mapping[str, Any], vendor: str) -> Key:
+    """Convert one listed key. Equal keys of several HSMs share one object, which saves memory and time."""
     material = raw["material"] or {}
-    key = _made(
+    key = _build_key(
         (raw["class"], raw["id"], raw["label"]),
         (raw["key_type"], raw["bits"], raw["ec_params"]),
         (raw["attributes"], raw["unknown"]),
@@ -246,55 +260,62 @@ def _key(raw: Mapping[str, Any], vendor: str) -> Key:
 
 
 @lru_cache(maxsize=50_000)
-def _made(
+def _build_key(
     name: tuple[int, str, str],
     form: tuple[int | None, int | None, str | None],
     flags: tuple[int, int],
     material: tuple[str | None, str, str],
     pair_hint: str,
 ) -> Key:
-    """Build the key from the fields of a listing."""
+    """Build a key from the fields of a listing. They are grouped in tuples, which the cache can hash.
+
+    Args:
+        name: The class, id and label.
+        form: The key type, size in bits and EC parameters.
+        flags: The bit fields of the true attributes and of the unknown ones.
+        material: The fingerprint's kind and digest, and the token's vendor.
+    """
     key_type, bits, params = form
     attributes, unknown = flags
     return Key(
         identity=Identity(CLASSES.get(name[0], ObjectClass.OTHER), bytes.fromhex(name[1]), bytes.fromhex(name[2])),
-        key_type=_key_type(key_type),
+        key_type=_key_type_name(key_type),
         bits=bits,
         curve=params and CURVES.get(params, sys.intern(params)),
-        attributes=_attributes(attributes),
-        unknown=_attributes(unknown),
+        attributes=_attribute_names(attributes),
+        unknown=_attribute_names(unknown),
         material=_material(material[0], *material[1:]) if material[0] else None,
         pair_hint=bytes.fromhex(pair_hint),
     )
 
 
 def _material(kind: str, digest: str, vendor: str) -> Material:
-    """A fingerprint. Each vendor computes check values in its own way, so the vendor is kept with them."""
+    """Build a fingerprint. Each vendor computes check values in its own way, so those keep the vendor's name."""
     by = vendor if kind == MaterialKind.CHECK_VALUE else ""
     return Material(MaterialKind(kind), bytes.fromhex(digest), by)
 
 
 def _with_proof(key: Key, kind: str, value: str, how: str, reason: str) -> Key:
-    """The key with the result of its proof. Mechanisms and reasons repeat, so their strings are shared."""
+    """Return the key with the result of its challenge. Mechanisms and reasons repeat, so they are interned."""
     return key.answering(Proof(_PROOF_KINDS[kind], bytes.fromhex(value), sys.intern(how), sys.intern(reason)))
 
 
 _with_shared_proof = lru_cache(maxsize=20_000)(_with_proof)
-"""Equal keys give equal proofs, except for signatures."""
+"""The cached form of `_with_proof`. Equal keys give equal proofs, except for signatures, which are random."""
 _PROOF_FIELDS = itemgetter("kind", "value", "how", "reason")
 _PROOF_KINDS = {str(kind): kind for kind in ProofKind}
 """Enum members by value; calling the enum is slower."""
 
 
 @lru_cache(maxsize=256)
-def _key_type(number: int | None) -> str:
-    """The name of a CKK_* key type."""
+def _key_type_name(number: int | None) -> str:
+    """Return the name of a CKK_* key type."""
     if number is None:
         return ""
     return KEY_TYPES.get(number, f"0x{number:x}")
 
 
 @lru_cache(maxsize=4096)
-def _attributes(bits: int) -> frozenset[str]:
-    """The attributes set in a bit field; equal sets share one object."""
+def _attribute_names(bits: int) -> frozenset[str]:
+    """Return the names of the attributes that are set in a bit field. Equal sets share one object."""
     return frozenset(name for name, bit in BITS.items() if bits & bit)

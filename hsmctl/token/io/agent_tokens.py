@@ -1,7 +1,10 @@
-"""Conversations with token agents. CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else.
+"""Opens PKCS#11 tokens, logs in, and exchanges requests with their agents.
 
-PKCS#11 modules run in other processes; each conversation has its own child process or connection. A refused login is
-never repeated: five wrong ones lock the user, which may be the one the application uses.
+An *agent* is the separate program that loads the PKCS#11 library, and a *conversation* is one connection to it, with
+its own child process or socket. `Tokens.open` takes a `Replica`, which is one HSM or token with its address, and yields
+a logged-in `Token`. CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else.
+
+A refused login is never repeated: five wrong ones lock the user, which may be the one the application uses.
 """
 
 from __future__ import annotations
@@ -49,7 +52,8 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger(__name__)
 LoginGate = Callable[[Replica, Login, float], AbstractContextManager[None]]
-"""A context around each login: it may delay or refuse the login, and sees its outcome. The number is the deadline."""
+"""Returns a context manager that wraps each login. It may delay or refuse the login, and sees its outcome. The float is
+the deadline."""
 
 
 def _no_gate(*_: object) -> AbstractContextManager[None]:
@@ -58,19 +62,20 @@ def _no_gate(*_: object) -> AbstractContextManager[None]:
 
 
 class StartedLibrary(NamedTuple):
-    """Holds a conversation before its login. CloudHSM's library has connected to the HSMs by then."""
+    """A conversation that has not logged in yet. CloudHSM's library has connected to the HSMs by then."""
 
     token: Token
     replica: Replica
     wanted: Mapping[str, str | int]
-    """Which token of the library to log in to."""
+    """The label, serial or slot of the library's token to log in to."""
 
 
 StartLibrary = Callable[[LibrarySetup, ExitStack], StartedLibrary]
-"""Starts a library, which ends with the stack."""
+"""Starts a library, which is closed with the ExitStack."""
 
 
 def _start_as_named(replica: Replica, _deadline: float, start: StartLibrary, stack: ExitStack) -> StartedLibrary:
+    """Start the library at the replica's own address, without searching for a client host."""
     return start(LibrarySetup(replica=replica), stack)
 
 
@@ -124,17 +129,18 @@ class Tokens:
             Denied: the login was refused; it is not tried again.
         """
         with ExitStack() as stack:
-            library = self._locate(replica, deadline, partial(self._start, login.user, deadline), stack)
+            library = self._locate(replica, deadline, partial(self._start_library, login.user, deadline), stack)
             with self._gate(library.replica, login, deadline):
                 self._log_in(library.token, login, library.replica, library.wanted)
             yield library.token
 
     def load(self, replica: Replica, deadline: float) -> None:
-        """Load and initialize the library as `open` does, and end it without a login."""
+        """Load and initialize the library as `open` does, and close it without a login."""
         with ExitStack() as stack:
-            self._locate(replica, deadline, partial(self._start, "", deadline), stack)
+            self._locate(replica, deadline, partial(self._start_library, "", deadline), stack)
 
-    def _start(self, user: str, deadline: float, setup: LibrarySetup, stack: ExitStack) -> StartedLibrary:
+    def _start_library(self, user: str, deadline: float, setup: LibrarySetup, stack: ExitStack) -> StartedLibrary:
+        """Start the library without logging in. For a cluster, a DeviceError becomes NotInitialized."""
         address = parse_address(setup.replica.address)
         try:
             if setup.private_configuration:
@@ -149,8 +155,8 @@ class Tokens:
     @contextmanager
     def _conversation(self, setup: LibrarySetup, address: TokenAddress, user: str, deadline: float) -> Iterator[Token]:
         """Start a conversation with the agent, without logging in."""
-        with _errors_translated(setup.replica.name):
-            channel = self._channel(address, setup.replica.cluster_id, deadline)
+        with _connection_errors(setup.replica.name):
+            channel = self._open_channel(address, setup.replica.cluster_id, deadline)
         with closing(channel):
             token = Token(setup, user, channel, deadline, self._clock)
             token.exchange_versions()
@@ -159,7 +165,11 @@ class Tokens:
     def _start_for_one_cluster(
         self, setup: LibrarySetup, address: TokenAddress, user: str, deadline: float, stack: ExitStack
     ) -> StartedLibrary:
-        """Start a library that has several clusters with only the wanted one."""
+        """Start a library that is configured for several clusters with only the wanted one.
+
+        If the settings name a slot, it is first read with the host's own configuration, to check that it is this
+        cluster's.
+        """
         wanted = _requested_token(address)
         host_slots: Sequence[SlotInfo] = ()
         if "slot" in wanted:
@@ -185,7 +195,7 @@ class Tokens:
                 raise
             token.log_in("", login.password, wanted)
 
-    def _channel(self, address: TokenAddress, cluster_id: str, deadline: float) -> Channel:
+    def _open_channel(self, address: TokenAddress, cluster_id: str, deadline: float) -> Channel:
         """Open the byte channel to the agent."""
         match address:
             case NodeAddress():
@@ -201,7 +211,7 @@ class Tokens:
 
 
 def _requested_token(address: TokenAddress) -> Mapping[str, str | int]:
-    """Return which token of a library to use; a lab HSM has one token for each user."""
+    """Return the label, serial or slot in an address. A lab HSM needs none: it has one token per user."""
     match address:
         case ModuleAddress():
             return address.token
@@ -222,8 +232,8 @@ class Token:
         self._channel = channel
         self._deadline = deadline
         self._clock = clock
-        self._limit = LOGIN_LIMIT
-        self._asked = 0
+        self._frame_limit = LOGIN_LIMIT
+        self._request_id = 0
         self._vendor = ""
         self.objects: TokenObjects = TokenObjects(self._request, self._parse_keys)
         self.uses: TokenUses = TokenUses(self._request, self._parse_keys)
@@ -235,10 +245,10 @@ class Token:
         Raises:
             Unreachable: Another HSM answers, or the versions differ.
         """
-        ours = {"protocol": PROTOCOL, "version": __version__}
-        with self._closing_after_errors():
-            answer = next(self._replies("hello", ours))
-            if {name: answer.get(name) for name in ours} != ours:
+        versions = {"protocol": PROTOCOL, "version": __version__}
+        with self._close_on_error():
+            answer = next(self._replies("hello", versions))
+            if {name: answer.get(name) for name in versions} != versions:
                 raise Malformed(f"it uses protocol {answer.get('protocol')} of hsmctl {answer.get('version')}")
             if answer.get("hsm_id") not in (None, self._name):
                 raise Unreachable(
@@ -258,10 +268,10 @@ class Token:
             PinRefused: The PIN was refused.
             Denied: The user cannot log in for another reason.
         """
-        with self._closing_after_errors():
-            asked = {"user": user, "password": password.reveal(), "token": token}
-            self._vendor = str(next(self._replies("login", asked)).get("manufacturer", ""))
-        self._limit = LIMIT
+        with self._close_on_error():
+            arguments = {"user": user, "password": password.reveal(), "token": token}
+            self._vendor = str(next(self._replies("login", arguments)).get("manufacturer", ""))
+        self._frame_limit = LIMIT
 
     def set_deadline(self, deadline: float) -> None:
         """Give the following requests another deadline. An agent on a client host learns it with the next one."""
@@ -280,7 +290,7 @@ class Token:
             Unreachable: it did not answer in time; the conversation is closed and no late answer is ever matched.
             DeviceError: the token refused.
         """
-        return self._list("inventory", {"skip_unreadable": True} if skip_unreadable else {})
+        return self._request_inventory("inventory", {"skip_unreadable": True} if skip_unreadable else {})
 
     def prove(
         self,
@@ -290,24 +300,23 @@ class Token:
         *,
         among: Collection[Identity] | None = None,
     ) -> Inventory:
-        """Return the inventory with a proof of every object: keys are used, each at most once.
+        """Return the inventory with each key's *proof*: the result of using the key once on a challenge.
+
+        Comparing proofs shows whether two HSMs hold the same key value. Raises Unreachable as `inventory` does, and
+        DeviceError if the token refuses the request. If it refuses only one key, that key's proof has the reason.
 
         Args:
-            nonce: of this run, 32 bytes.
-            only: the keys that may be used, or None for all.
-            per_second: how many keys are used in a second at most, or None for no limit.
-            among: the objects to search for, or None to list all.
-
-        Raises:
-            Unreachable: as for `inventory`.
-            DeviceError: the token refused; what it refuses to a single key is that key's reason instead.
+            nonce: The 32 random bytes of this check, from which the challenges are derived.
+            only: The keys that may be used, or None for all.
+            per_second: The most keys to use in a second, or None for no limit.
+            among: The objects to search for, or None to list all.
         """
-        names = {"only": _as_names(only), "among": _as_names(among)}
-        return self._list("prove", {"nonce": nonce.hex(), **names, "per_second": per_second})
+        names = {"only": _encode_identities(only), "among": _encode_identities(among)}
+        return self._request_inventory("prove", {"nonce": nonce.hex(), **names, "per_second": per_second})
 
     def generate(self, spec: KeySpec) -> tuple[Key, ...]:
         """Generate a secret key or a pair, and return the new objects as the token lists them afterwards."""
-        wanted = {
+        arguments = {
             "kind": spec.kind,
             "size": spec.size,
             "label": spec.label.hex(),
@@ -316,19 +325,19 @@ class Token:
             "attributes": spec.attributes,
         }
         if spec.public_label:
-            wanted["public_label"] = spec.public_label.hex()
-        with self._guard_availability("generate", wanted), self._closing_after_errors():
-            return parse_keys(next(self._replies("generate", wanted)), self._vendor)
+            arguments["public_label"] = spec.public_label.hex()
+        with self._guard_availability("generate", arguments), self._close_on_error():
+            return parse_keys(next(self._replies("generate", arguments)), self._vendor)
 
     def _request(self, op: str, args: Mapping[str, object]) -> Mapping[str, Any]:
         """Send a request and return its single reply. If the HSM is busy, one that changes nothing is repeated."""
         for pause in (*_PAUSES, None):
             began = time.monotonic()
             try:
-                with self._guard_availability(op, args), self._closing_after_errors():
+                with self._guard_availability(op, args), self._close_on_error():
                     return next(self._replies(op, args))
             except Unreachable as error:
-                if op not in _CHANGING or args.get("value"):  # a derived value is not stored
+                if op not in _CHANGING_OPERATIONS or args.get("value"):  # a derived value is not stored
                     raise
                 raise Unreachable(
                     error.what, f"{error.why}; the change may have been made", Command("key list", cluster=SAME_CLUSTER)
@@ -342,10 +351,10 @@ class Token:
 
     @contextmanager
     def _guard_availability(self, op: str, args: Mapping[str, Any]) -> Iterator[None]:
-        """Refuse at once a request that the key availability check would hold up and then refuse.
+        """Fail at once if the key availability check would refuse the request after a long wait.
 
-        Raises:
-            DeviceError: The cluster has one HSM.
+        That check of Client SDK 5 allows only keys that two HSMs have, so a cluster with one HSM gives a DeviceError.
+        Otherwise the check is named as the likely cause of a slow answer or a timeout.
         """
         is_certificate = args.get("template", {}).get("class") == CLASS_NUMBERS[ObjectClass.CERTIFICATE]
         if not self._setup.checks_availability or op not in _WITH_TOKEN_KEYS or is_certificate:
@@ -361,16 +370,16 @@ class Token:
 
     def _parse_keys(self, reply: Mapping[str, Any]) -> tuple[Key, ...]:
         """Return the keys in a reply."""
-        with self._closing_after_errors():
+        with self._close_on_error():
             return parse_keys(reply, self._vendor)
 
-    def _list(self, op: str, args: Mapping[str, object]) -> Inventory:
+    def _request_inventory(self, op: str, args: Mapping[str, object]) -> Inventory:
         """Request a listing, and collect it from its several replies."""
         taken_at = self._clock.now()
         keys: list[Key] = []
         unreadable: list[str] = []
         total: int | None = None
-        with tallied("object", self._clock) as tally, self._closing_after_errors():
+        with tallied("object", self._clock) as tally, self._close_on_error():
             for part in self._replies(op, args):
                 if page := parse_keys(part, self._vendor):
                     keys += page
@@ -390,25 +399,25 @@ class Token:
         )
 
     @contextmanager
-    def _closing_after_errors(self) -> Iterator[None]:
+    def _close_on_error(self) -> Iterator[None]:
         """Convert low-level errors to hsmctl's errors, and close the channel if the token cannot be reached."""
         try:
-            with _errors_translated(self._name):
+            with _connection_errors(self._name):
                 yield
         except Unreachable as error:
             self._channel.close()
-            # UNCONFIRMED: the check holds up listings too.
+            # UNCONFIRMED: the key availability check holds up listings too.
             if self._setup.refuses_every_key and isinstance(error, TimedOut):
                 raise type(error)(error.what, f"{error.why}; {_ONE_HSM}", one_hsm_fix("pkcs11")) from error
             raise
 
     def _replies(self, op: str, args: Mapping[str, object]) -> Iterator[Mapping[str, Any]]:
         """Yield the `ok` values of all replies to one request; the caller must read every one."""
-        self._asked += 1
-        left = max(0, int((self._deadline - time.monotonic()) * 1000))
+        self._request_id += 1
+        deadline_ms = max(0, int((self._deadline - time.monotonic()) * 1000))
         silence = _allowed_silence(op, args)
         self._channel.set_deadline(deadline_for_answer(self._deadline, silence))
-        write_frame(self._channel.write, {"id": self._asked, "op": op, "args": args, "deadline_ms": left})
+        write_frame(self._channel.write, {"id": self._request_id, "op": op, "args": args, "deadline_ms": deadline_ms})
         more = True
         while more:
             reply = self._next_reply(silence)
@@ -419,7 +428,7 @@ class Token:
                     raise self._package_error(why)
                 case {"error": {"ckr": str(ckr), "what": str(what)}}:
                     raise token_error(self._replica, self._user, ckr, what, self._library_output())
-                case {"id": self._asked, "ok": dict(answer)}:
+                case {"id": self._request_id, "ok": dict(answer)}:
                     more = bool(reply.get("more"))
                     self._library_output()
                     yield answer
@@ -432,9 +441,9 @@ class Token:
         self._channel.set_deadline(give_up_at)
         with (
             awaited(f"the PKCS#11 library of {self._name}"),
-            _errors_translated(self._name, silence if give_up_at < self._deadline else None),
+            _connection_errors(self._name, silence if give_up_at < self._deadline else None),
         ):
-            return read_frame(self._channel.read_exactly, self._limit)
+            return read_frame(self._channel.read_exactly, self._frame_limit)
 
     def _package_error(self, why: str) -> UsageError:
         """Return the error of a client host without python-pkcs11. Nothing was changed."""
@@ -450,7 +459,7 @@ class Token:
         return lines
 
 
-_HINT = Command("doctor", cluster=None)
+_DOCTOR_HINT = Command("doctor", cluster=None)
 _ANSWERED_AT_ONCE = frozenset({"hello", "slots", "login", "ping"})
 """Operations without keys, which the key availability check cannot hold up."""
 _LAB_HSM_SILENCE = 10.0
@@ -458,16 +467,19 @@ _LAB_HSM_SILENCE = 10.0
 _REPEATABLE = frozenset({"find", "read", "wrap", "token", "use", "verify"})
 """Operations that change nothing and can be repeated."""
 _PLAIN_TIME_OUTS = ("timed out", "the deadline has passed", "The read operation timed out")
-_CHANGING = frozenset({"create", "unwrap", "derive", "change", "destroy"})
+"""The messages of a TimeoutError that add nothing to hsmctl's own."""
+_CHANGING_OPERATIONS = frozenset({"create", "unwrap", "derive", "change", "destroy"})
 _WITH_TOKEN_KEYS = frozenset({"generate", "create", "unwrap", "derive", "wrap", "use", "verify", "mac-begin"})
+"""The operations that create or use stored keys, to which the key availability check applies."""
 _ONE_HSM = "the cluster has one HSM, and the key availability check of the library needs two"
 _BUSY_SECONDS = 10.0
-"""A busy HSM refuses sooner. The key availability check has the same return value, and would take as long again."""
+"""A busy HSM refuses within this time. A later refusal with the same return value comes from the key availability
+check, and a retry would take as long again."""
 _PAUSES = (0.1, 0.3, 0.9)
 """Seconds before a busy HSM is asked again. UNCONFIRMED: how often SDK 5 retries is not documented."""
 
 
-def _as_names(identities: Collection[Identity] | None) -> list[tuple[int, str, str]] | None:
+def _encode_identities(identities: Collection[Identity] | None) -> list[tuple[int, str, str]] | None:
     if identities is None:
         return None
     return [(CLASS_NUMBERS[object_class], key_id.hex(), label.hex()) for object_class, key_id, label in identities]
@@ -481,8 +493,13 @@ def _allowed_silence(op: str, args: Mapping[str, Any]) -> float:
 
 
 @contextmanager
-def _errors_translated(name: str, silence: float | None = None) -> Iterator[None]:
-    """Convert connection errors to Unreachable; `silence` is as in `timed_out`."""
+def _connection_errors(name: str, silence: float | None = None) -> Iterator[None]:
+    """Convert connection errors to Unreachable.
+
+    Args:
+        name: The name of the HSM or token.
+        silence: The seconds that one answer was allowed to take, if that was the limit; for the timeout message.
+    """
     try:
         yield
     except ssl.SSLCertVerificationError as error:
@@ -492,10 +509,10 @@ def _errors_translated(name: str, silence: float | None = None) -> Iterator[None
             Command("hsm list", cluster=SAME_CLUSTER),
         ) from error
     except TimeoutError as error:
-        time_out = timed_out(f"no answer from {name} in time", silence=silence, fix=_HINT)
-        last_words = "the TLS handshake timed out" if str(error).startswith("_ssl.c:") else str(error)
-        if last_words not in _PLAIN_TIME_OUTS:
-            time_out = TimedOut(time_out.what, f"{time_out.why}; {last_words}", time_out.hint, fix=time_out.fix)
+        time_out = timed_out(f"no answer from {name} in time", silence=silence, fix=_DOCTOR_HINT)
+        detail = "the TLS handshake timed out" if str(error).startswith("_ssl.c:") else str(error)
+        if detail not in _PLAIN_TIME_OUTS:
+            time_out = TimedOut(time_out.what, f"{time_out.why}; {detail}", time_out.hint, fix=time_out.fix)
         raise time_out from error
     except (OSError, Malformed) as error:
-        raise Unreachable(f"no answer from {name}", reason(error), _HINT) from error
+        raise Unreachable(f"no answer from {name}", reason(error), _DOCTOR_HINT) from error

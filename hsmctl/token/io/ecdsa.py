@@ -1,6 +1,8 @@
-"""ECDSA verification with `cryptography`: public keys from points and certificates.
+"""Verifies ECDSA signatures with `cryptography`, for the checks that prove two HSMs hold the same EC key.
 
-Certificates are only read here, never verified.
+ECDSA signatures are random, so they cannot be compared directly. `rules/proof.py` verifies each one against a public
+key instead, and is given these functions because it uses only the standard library. Certificates are only read here,
+never verified.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ class SignatureVerifier:
     """Verifies ECDSA signatures and reads certificates."""
 
     def fits(self, curve: str, point: bytes, digest: bytes, signature: bytes) -> bool:
-        """Verify the ECDSA signature of a digest against a point, both as PKCS#11 writes them."""
+        """Return whether an ECDSA signature of a digest matches a public point, both in PKCS#11's format."""
         half = len(signature) // 2
         try:
             _public_key(curve, point).verify(
@@ -44,10 +46,10 @@ class SignatureVerifier:
         return True
 
     def certify(self, certificate: bytes) -> Certified:
-        """Return the key in a certificate. An unreadable certificate is treated as one that may be a CA's."""
+        """Return a DER certificate's EC point and whether it is a CA's. An unreadable one counts as a CA's."""
         try:
-            read = x509.load_der_x509_certificate(certificate)
-            return Certified(point=_point(read), authority=is_authority(read))
+            parsed = x509.load_der_x509_certificate(certificate)
+            return Certified(point=_point(parsed), authority=is_authority(parsed))
         except (
             ValueError,
             x509.InvalidVersion,

@@ -1,7 +1,10 @@
-"""The PIN breaker: after an HSM refuses a PIN, no process on this machine tries that PIN again.
+"""A circuit breaker for PINs: after an HSM refuses a PIN, no process on this machine tries that PIN again.
 
-Refusals are kept in the state folder, under a keyed fingerprint instead of the PIN. Only `hsmctl login reset`
-clears them: hsmctl cannot know when a refused PIN has become valid.
+Five wrong logins lock a CloudHSM user, so every login to a token runs inside `FileBreaker.gate`. A user's logins also
+take turns until one is accepted, or parallel logins would use up all attempts at once.
+
+Refusals are kept in the state folder, under a keyed fingerprint instead of the PIN. hsmctl cannot know when a refused
+PIN has become valid, so a refusal stays until `hsmctl login reset`, or until hsmctl itself sets that password.
 """
 
 from __future__ import annotations
@@ -37,15 +40,16 @@ TURN_SECONDS = 2.0
 """How long a login without an answer blocks the user's other logins; one slow HSM must not delay all others."""
 
 FRESH_SECONDS = 5.0
-"""After an accepted login, this process may make further logins in parallel for this long: the password may change."""
+"""For this long after an accepted login, the process may repeat it in parallel. The time is short because the password
+may change."""
 
-_LOOK_SECONDS = 0.01
+_POLL_SECONDS = 0.01
 KEY_BYTES = 32
 
 
 @dataclass(frozen=True, slots=True)
 class _Attempt:
-    """The login that a refusal is stored for."""
+    """Identifies a login: where, as which user, and with which PIN."""
 
     cluster_or_token: str
     user: str
@@ -53,12 +57,12 @@ class _Attempt:
 
     @property
     def lock(self) -> str:
-        """The lock file for this user's logins, independent of the PIN."""
+        """The name of the lock file for this user's logins, whatever the PIN."""
         return f"login-{sha256(f'{self.cluster_or_token}/{self.user}'.encode()).hexdigest()[:16]}.lock"
 
 
 class FileBreaker:
-    """The refused logins of this machine."""
+    """Records refused logins in the state folder of this machine, and blocks their repetition."""
 
     def __init__(self, folder: Path, clock: Clock, *, turn: float = TURN_SECONDS) -> None:
         self._folder = folder
@@ -69,16 +73,15 @@ class FileBreaker:
 
     @contextmanager
     def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
-        """Allow one login, which is made inside the context. Until one is accepted, a user's logins run one at a time.
+        """Wrap one login, and record its result. Until one is accepted, a user's logins run one at a time.
 
-        Raises:
-            Denied: This PIN was refused before.
-            Unreachable: Other logins of the user took until the deadline.
+        Raises LoginBlocked if this PIN was refused before, and Unreachable if other logins of the user take until the
+        deadline.
         """
         cluster_or_token = replica.cluster_id or replica.name
-        attempt = _Attempt(cluster_or_token, login.user, login.password.fingerprint(self._key))
+        attempt = _Attempt(cluster_or_token, login.user, login.password.fingerprint(self._fingerprint_key))
         with self._user_lock(attempt, deadline):
-            self._check(attempt, login)
+            self._raise_if_refused(attempt, login)
             try:
                 yield
             except PinRefused:
@@ -89,52 +92,59 @@ class FileBreaker:
             self.outdate_others(cluster_or_token, login)
 
     def refused(self) -> tuple[RefusedLogin, ...]:
-        """The refused logins, oldest first.
+        """Return the refused logins, oldest first.
 
-        Raises:
-            Conflict: A newer hsmctl wrote the file, or the file is damaged.
+        Raises Conflict if a newer hsmctl wrote the file, or if it is damaged.
         """
-        with _errors_translated(self._path):
+        with _state_errors(self._path):
             listed = _parse_refused(self._path.read_bytes(), self._path) if self._path.exists() else ()
-            return tuple(dict.fromkeys((*listed, *map(_marked, self._markers()))))
+            return tuple(dict.fromkeys((*listed, *map(_parse_marker, self._markers()))))
 
     def reset(self, logins: Sequence[RefusedLogin]) -> None:
         """Forget these refusals: each PIN may be tried once more."""
         with self._files_lock():
-            self._write(tuple(each for each in self.refused() if each not in logins))
+            self._write(tuple(refusal for refusal in self.refused() if refusal not in logins))
 
     def has_refused(self, cluster_id: str, login: Login) -> bool:
-        """Whether the cluster has refused this password of the user."""
-        return bool(self._refusals_of(cluster_id, login))
+        """Return whether the cluster has refused this password of the user."""
+        return bool(self._refusals_of_pin(cluster_id, login))
 
     def forget(self, cluster_id: str, login: Login) -> None:
-        """Allow a password again that hsmctl has made the user's since it was refused."""
-        if refusals := self._refusals_of(cluster_id, login):
+        """Unblock a refused password, after hsmctl has set it as the user's password."""
+        if refusals := self._refusals_of_pin(cluster_id, login):
             self.reset(refusals)
 
     def outdate_others(self, cluster_or_token: str, login: Login) -> None:
-        """Note that this is the user's PIN now. The refused ones stay blocked, and are no longer a problem."""
-        own_refusals = self._refusals_of(cluster_or_token, login)
-        others = [known for known in self._of_user(cluster_or_token, login.user) if known not in own_refusals]
-        if all(known.is_outdated for known in others):
+        """Mark the user's other refused PINs as outdated, because `login` has the current one.
+
+        They stay blocked, but are no longer reported as a problem.
+        """
+        own_refusals = self._refusals_of_pin(cluster_or_token, login)
+        others = [
+            refusal for refusal in self._refusals_of_user(cluster_or_token, login.user) if refusal not in own_refusals
+        ]
+        if all(refusal.is_outdated for refusal in others):
             return
         with suppress(Unreachable), self._files_lock():  # a full disk must not undo a login
-            self._write([replace(known, is_outdated=True) if known in others else known for known in self.refused()])
+            self._write(
+                [replace(refusal, is_outdated=True) if refusal in others else refusal for refusal in self.refused()]
+            )
 
-    def _of_user(self, cluster_or_token: str, user: str) -> list[RefusedLogin]:
-        whose = (cluster_or_token, user.lower())
-        return [known for known in self.refused() if (known.cluster_or_token, known.user.lower()) == whose]
+    def _refusals_of_user(self, cluster_or_token: str, user: str) -> list[RefusedLogin]:
+        owner = (cluster_or_token, user.lower())
+        return [refusal for refusal in self.refused() if (refusal.cluster_or_token, refusal.user.lower()) == owner]
 
-    def _refusals_of(self, cluster_id: str, login: Login) -> list[RefusedLogin]:
-        refusals = self._of_user(cluster_id, login.user)
-        return [known for known in refusals if known.fingerprint == login.password.fingerprint(self._key)]
+    def _refusals_of_pin(self, cluster_id: str, login: Login) -> list[RefusedLogin]:
+        refusals = self._refusals_of_user(cluster_id, login.user)
+        return [
+            refusal for refusal in refusals if refusal.fingerprint == login.password.fingerprint(self._fingerprint_key)
+        ]
 
     @cached_property
-    def _key(self) -> bytes:
-        """The key of the fingerprints, created on first use. Without it, the file reveals nothing about a PIN.
+    def _fingerprint_key(self) -> bytes:
+        """The HMAC key of the fingerprints, created on first use. Without it, they reveal nothing.
 
-        Raises:
-            Conflict: It is lost, and with a new one a refused PIN would be tried again.
+        Raises Conflict if it is lost while refusals exist, because with a new key a refused PIN would be tried again.
         """
         path = self._folder / "breaker.key"
         with self._files_lock():
@@ -150,21 +160,21 @@ class FileBreaker:
             write_private(path, key := secrets.token_bytes(KEY_BYTES))
             return key
 
-    def _check(self, attempt: _Attempt, login: Login) -> None:
+    def _raise_if_refused(self, attempt: _Attempt, login: Login) -> None:
         """Raise Denied if this PIN was refused before."""
-        for known in self.refused():
-            if _Attempt(known.cluster_or_token, known.user, known.fingerprint) == attempt:
+        for refusal in self.refused():
+            if _Attempt(refusal.cluster_or_token, refusal.user, refusal.fingerprint) == attempt:
                 login.password.was_refused = True
                 raise LoginBlocked(
-                    f"user {known.user}",
-                    f"this PIN was rejected at {instant(known.at)} by {known.replica}; hsmctl does not retry it, "
+                    f"user {refusal.user}",
+                    f"this PIN was rejected at {instant(refusal.at)} by {refusal.replica}; hsmctl does not retry it, "
                     "to avoid a lockout",
-                    "correct the PIN, or allow a retry with " + Command("login reset", known.user, cluster=None),
+                    "correct the PIN, or allow a retry with " + Command("login reset", refusal.user, cluster=None),
                 )
 
     def _store_refusal(self, attempt: _Attempt, replica: Replica) -> None:
-        """Store a refusal; on a full disk in the name of an empty file, which needs no space."""
-        now = RefusedLogin(
+        """Store a refusal. On a full disk it goes into the name of an empty marker file instead."""
+        refusal = RefusedLogin(
             cluster_or_token=attempt.cluster_or_token,
             user=attempt.user,
             fingerprint=attempt.fingerprint,
@@ -173,19 +183,20 @@ class FileBreaker:
         )
         with self._files_lock():
             try:
-                self._write((*self.refused(), now))
+                self._write((*self.refused(), refusal))
             except OSError:
                 parts = (
-                    quote(part, safe="") for part in (now.cluster_or_token, now.user, now.fingerprint, now.replica)
+                    quote(part, safe="")
+                    for part in (refusal.cluster_or_token, refusal.user, refusal.fingerprint, refusal.replica)
                 )
                 (self._folder / "locks" / ",".join(("refused", *parts))).touch(0o600)
 
     def _markers(self) -> list[Path]:
-        """The empty files that stand for refusals."""
+        """Return the empty marker files whose names record refusals."""
         return sorted(self._folder.glob("locks/refused,*,*,*,*"))
 
     def _write(self, logins: Sequence[RefusedLogin]) -> None:
-        rows = [_stored(each) for each in logins]
+        rows = [_encode_refusal(login) for login in logins]
         document = {"v": VERSION, "refused": rows}
         if outdated := [position for position, login in enumerate(logins) if login.is_outdated]:
             document["outdated"] = outdated  # beside the rows, in which earlier releases allow no other field
@@ -197,29 +208,29 @@ class FileBreaker:
     def _user_lock(self, attempt: _Attempt, deadline: float) -> Iterator[None]:
         """Lock the user's logins, unless this process has just seen the same login accepted."""
         with self._lock_file(attempt.lock) as descriptor:
-            while not self._is_accepted(attempt) and not _locked(descriptor):
+            while not self._is_accepted(attempt) and not _try_lock(descriptor):
                 if self._clock.monotonic() >= deadline:
                     raise Unreachable(
                         f"user {attempt.user}", "earlier logins of this user are still running", "try again"
                     )
-                self._clock.sleep(_LOOK_SECONDS)
-            with _unlocking_after(self._turn_seconds, descriptor):
+                self._clock.sleep(_POLL_SECONDS)
+            with _unlock_after(self._turn_seconds, descriptor):
                 yield
 
     def _is_accepted(self, attempt: _Attempt) -> bool:
-        then = self._accepted.get(attempt)
-        return then is not None and self._clock.monotonic() - then < FRESH_SECONDS
+        accepted_at = self._accepted.get(attempt)
+        return accepted_at is not None and self._clock.monotonic() - accepted_at < FRESH_SECONDS
 
     @contextmanager
     def _files_lock(self) -> Iterator[None]:
         """Lock the breaker's files for a short change."""
-        with self._lock_file("breaker.lock") as descriptor, _errors_translated(self._path):
+        with self._lock_file("breaker.lock") as descriptor, _state_errors(self._path):
             fcntl.flock(descriptor, fcntl.LOCK_EX)
             yield
 
     @contextmanager
     def _lock_file(self, name: str) -> Iterator[int]:
-        with _errors_translated(self._path):
+        with _state_errors(self._path):
             path = private_folder(self._folder / "locks") / name
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
@@ -228,8 +239,8 @@ class FileBreaker:
             os.close(descriptor)
 
 
-def _locked(descriptor: int) -> bool:
-    """Whether the lock was free; it is held afterwards."""
+def _try_lock(descriptor: int) -> bool:
+    """Take the lock if it is free, and return whether that succeeded."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -238,7 +249,7 @@ def _locked(descriptor: int) -> bool:
 
 
 @contextmanager
-def _unlocking_after(seconds: float, descriptor: int) -> Iterator[None]:
+def _unlock_after(seconds: float, descriptor: int) -> Iterator[None]:
     """Release the lock after this many seconds, even if the work inside still runs."""
     timer = threading.Timer(seconds, fcntl.flock, (descriptor, fcntl.LOCK_UN))
     timer.daemon = True
@@ -251,27 +262,27 @@ def _unlocking_after(seconds: float, descriptor: int) -> Iterator[None]:
         timer.join()
 
 
-def _marked(marker: Path) -> RefusedLogin:
-    """The refusal that an empty file stands for."""
+def _parse_marker(marker: Path) -> RefusedLogin:
+    """Return the refusal that the name of a marker file records."""
     _, cluster_or_token, user, fingerprint, replica = map(unquote, marker.name.split(",", 4))
     at = datetime.fromtimestamp(marker.stat().st_mtime, UTC)
     return RefusedLogin(cluster_or_token=cluster_or_token, user=user, fingerprint=fingerprint, replica=replica, at=at)
 
 
-def _stored(login: RefusedLogin) -> dict[str, str]:
-    """A refusal as the file has it."""
+def _encode_refusal(login: RefusedLogin) -> dict[str, str]:
+    """Convert a refusal to its row in the file, where `cluster_or_token` is called `realm`."""
     row = {**asdict(login), "at": login.at.isoformat()}
     del row["source"], row["is_outdated"]
     return {"realm": row.pop("cluster_or_token"), **row}
 
 
-def _restored(stored: Mapping[str, Any], *, is_outdated: bool) -> RefusedLogin:
+def _decode_refusal(stored: Mapping[str, Any], *, is_outdated: bool) -> RefusedLogin:
     row = {**stored, "is_outdated": is_outdated}
     return RefusedLogin(cluster_or_token=row.pop("realm"), at=datetime.fromisoformat(row.pop("at")), **row)
 
 
 def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
-    """The refused logins in the file."""
+    """Parse the content of the file, or raise Conflict if it is damaged or of a newer format."""
     try:
         document = json_document(data)
         if document["v"] > VERSION:
@@ -281,7 +292,9 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
                 "update hsmctl",
             )
         outdated = document.get("outdated", ())
-        return tuple(_restored(row, is_outdated=place in outdated) for place, row in enumerate(document["refused"]))
+        return tuple(
+            _decode_refusal(row, is_outdated=index in outdated) for index, row in enumerate(document["refused"])
+        )
     except (KeyError, TypeError, ValueError) as error:
         raise Conflict(
             str(path),
@@ -291,7 +304,7 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
 
 
 @contextmanager
-def _errors_translated(path: Path) -> Iterator[None]:
+def _state_errors(path: Path) -> Iterator[None]:
     """Raise Denied or Unreachable if the state folder cannot be used: without it, a refusal could not be stored."""
     try:
         yield

@@ -1,6 +1,8 @@
-"""A token agent on a client host. Its source code and the frames go through one SSH session; nothing stays there.
+"""Runs the agent, the program that makes PKCS#11 calls, on a client host that has the library.
 
-Apart from the names of Pythons the remote command is constant: everything else is sent through standard input.
+Nothing needs to be installed for it and nothing stays there: a shell script picks the host's best Python, and the
+agent's source code and then all requests go through the standard input of that one SSH session. Apart from the names of
+the Pythons to try, the remote command is constant.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from hsmctl.token.io.address import RemoteAddress
 from hsmctl.token.rules.agent_host import NoPython, newer_python_fix
 
 _logger = logging.getLogger(__name__)
-_START = """ability=$1 boot=$2 best=
+_START_SCRIPT = """ability=$1 boot=$2 best=
 shift 2
 for python; do
   case $python in "~/"*) python=$HOME/${python#??};; esac
@@ -36,9 +38,10 @@ done
 if [ -n "$best" ]; then echo; exec "$best" -I -S -c "$boot"; fi
 printf '%s,' "$([ -r /etc/os-release ] && . /etc/os-release; echo "$ID,$VERSION_ID")"
 if command -v "$1" >/dev/null; then echo "$("$1" --version 2>&1) as $1"; else echo "no $1"; fi"""
-"""Prints an empty line and starts the first Python that can do the most, or prints the system and its Python."""
+"""The shell script that starts the first of the most capable Pythons, after printing an empty line. If none will do, it
+prints the operating system and its Python version instead."""
 _FOLDER = Path(agent.__file__).parent
-COMMAND = ("sh", "-c", _START, "sh", (_FOLDER / "host_python.py").read_text(), BOOT)
+COMMAND = ("sh", "-c", _START_SCRIPT, "sh", (_FOLDER / "host_python.py").read_text(), BOOT)
 """The command on the client host; the Pythons to choose from are appended."""
 MODULES = (
     *("ckr", "frame", "object_reader", "inventory", "conversation", "proof", "listing", "module_start"),
@@ -47,14 +50,14 @@ MODULES = (
 )
 """The agent's modules, each after those that it imports."""
 PACKAGE_MODULES = ("host_python", "host_packages")
-"""The same for the program that describes a host's Python and installs wheels."""
+"""The modules of the program that describes a host's Python and installs wheels, in the same order."""
 
 
 class Process(ByteStream, Protocol):
     """A program on a client host, with its standard input and output."""
 
     def complaint(self) -> str:
-        """The last line that the program wrote to standard error."""
+        """Return the last line that the program wrote to standard error."""
         ...
 
 
@@ -72,7 +75,7 @@ class Host(Protocol):
         ...
 
     def retire(self) -> None:
-        """Do not use this connection for later work."""
+        """Mark the connection as broken, so that later work does not reuse it."""
         ...
 
     def close(self) -> None:
@@ -85,10 +88,12 @@ Hosts = Callable[[str, float], Host]
 
 
 def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float, python: str = "") -> RemoteChannel:
-    """Open a channel to an agent on a client host; `python` is the client's setting, or empty.
+    """Start an agent on a client host, and return the channel to it.
 
-    Raises:
-        HsmctlError: The login to the host failed, or it has no Python that is new enough.
+    Raises an HsmctlError if the login to the host fails, or the host has no Python that is new enough.
+
+    Args:
+        python: The Python that the client's settings name; empty to search for one.
     """
     header = {
         "module": address.module.path,
@@ -97,27 +102,26 @@ def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float, python: s
         "version": __version__,
         "seconds": max(0.0, deadline - time.monotonic()),
     }
-    with ExitStack() as unless_started:
-        host = unless_started.enter_context(closing(hosts(address.host, deadline)))
+    with ExitStack() as cleanup:
+        host = cleanup.enter_context(closing(hosts(address.host, deadline)))
         process = _start_python(host, python, deadline)
-        process.send(_program(host.name, MODULES, header), deadline_for_answer(deadline))
-        unless_started.pop_all()
+        process.send(_pack_program(host.name, MODULES, header), deadline_for_answer(deadline))
+        cleanup.pop_all()
     return RemoteChannel(host, process, deadline)
 
 
 def describe_python(
     host: Host, python: str, libraries: Sequence[str], wheels: Sequence[bytes], deadline: float
 ) -> Mapping[str, Any]:
-    """The answer of `agent.host_packages` in the Python that the agent would get, after it has installed the wheels.
+    """Run `agent.host_packages` in the Python that the agent would get, and return its answer.
 
-    Raises:
-        NoPython: The host has no Python that is new enough.
-        Unreachable: It did not answer.
+    It installs the `wheels` first, if there are any. Raises NoPython if the host has no Python that is new enough, and
+    Unreachable if it does not answer.
     """
     header = {"libraries": libraries, "wheels": [(len(wheel), hashlib.sha256(wheel).hexdigest()) for wheel in wheels]}
     try:
         process = _start_python(host, python, deadline)
-        process.send(_program(host.name, PACKAGE_MODULES, header) + b"".join(wheels), deadline)
+        process.send(_pack_program(host.name, PACKAGE_MODULES, header) + b"".join(wheels), deadline)
         printed = _read_through(process, b"}\n", deadline_for_answer(deadline, LONG_SILENCE_SECONDS))
         answer: Mapping[str, Any] = json.loads(printed.splitlines()[-1])
     except (OSError, ValueError) as error:
@@ -134,16 +138,16 @@ def _start_python(host: Host, python: str, deadline: float) -> Process:
     if not line:
         return process
     system, _, rest = line.partition(",")
-    release, _, instead = rest.partition(",")
+    release, _, host_python = rest.partition(",")
     fix = newer_python_fix(system, release)
     if python:
         fix = f"correct or remove the setting python of the client {host.name}"
-    why = f"PKCS#11 access needs Python 3.9 or newer, and it has {printable(instead or line)}"
+    why = f"PKCS#11 access needs Python 3.9 or newer, and it has {printable(host_python or line)}"
     raise NoPython(f"Python on {host.name} is missing or too old", why, fix)
 
 
 def _read_through(process: Process, end: bytes, deadline: float) -> bytes:
-    """The output of a program that prints nothing more after `end`."""
+    """Read a program's output until it contains `end`, after which the program must print nothing more."""
     printed = b""
     while end not in printed:
         part = process.receive(deadline)
@@ -166,7 +170,7 @@ class RemoteChannel:
         self._reported = ""
 
     def read_exactly(self, count: int) -> bytes:
-        """The next `count` bytes, never fewer."""
+        """Return the next `count` bytes, never fewer."""
         while len(self._arrived) < count:
             part = self._process.receive(self._deadline)
             if not part:
@@ -184,10 +188,10 @@ class RemoteChannel:
         self._deadline = deadline
 
     def error_output(self) -> str:
-        """The last line on standard error, if it is new."""
-        before = self._reported
+        """Return the last line on standard error, if it is new since the last call."""
+        previous_line = self._reported
         self._reported = self._process.complaint()
-        return self._reported if self._reported != before else ""
+        return self._reported if self._reported != previous_line else ""
 
     def write(self, data: bytes) -> None:
         """Send all of the data."""
@@ -199,8 +203,8 @@ class RemoteChannel:
         self._host.close()
 
 
-def _program(host: str, modules: Sequence[str], header: Mapping[str, object]) -> bytes:
-    """The header line, with a description of what follows, and the source code of these modules of the agent."""
+def _pack_program(host: str, modules: Sequence[str], header: Mapping[str, object]) -> bytes:
+    """Return what is sent to the remote Python: a JSON header line, then the source code of these modules."""
     sources = {f"{agent.__name__}.{name}": (_FOLDER / f"{name}.py").read_bytes() for name in modules}
     code = b"".join(sources.values())
     _logger.info("the agent sent to %s has the SHA-256 %s", host, hashlib.sha256(code).hexdigest())

@@ -1,1 +1,1 @@
-"""Decisions and values of token: pure functions, standard library only."""
+"""The values and decisions about tokens and keys. They do no I/O and use only the standard library."""

@@ -1,4 +1,8 @@
-"""What to do about a client host on which the agent finds no Python, or no python-pkcs11."""
+"""The errors and hints for a client host on which the agent cannot run.
+
+The agent is the Python program that hsmctl sends to a client host to make PKCS#11 calls. It needs Python 3.9 or newer,
+and the package python-pkcs11 for anything beyond listing and comparing keys.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,10 @@ def install_packages_command(host: str) -> Command:
 
 
 def newer_python_fix(system: str, release: str) -> str:
-    """Return how a system gets Python 3.9 or newer; it is given by ID and VERSION_ID of /etc/os-release."""
+    """Return the hint on how to install Python 3.9 or newer.
+
+    `system` and `release` are ID and VERSION_ID from the host's /etc/os-release.
+    """
     major = release.partition(".")[0]
     if (system, major) == ("amzn", "2"):
         return "Amazon Linux 2 has no package of it; use a host with Amazon Linux 2023 for keys"

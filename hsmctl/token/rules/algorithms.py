@@ -1,8 +1,10 @@
-"""Which mechanism an algorithm needs, and what is computed on this machine before and after it.
+"""Maps the algorithms of `key sign` and `key encrypt` to PKCS#11 mechanisms, and prepares their input.
 
-RSA and ECDSA hash on this machine, as CloudHSM's own library does (user guide, PKCS#11 mechanisms). So data of any size
-can be signed, on every token that signs digests. CBC and CTR data is divided into requests, and by the agent into
-pieces that CloudHSM accepts. GCM data cannot be divided and is refused above its limit.
+For RSA and ECDSA the data is hashed on this machine, as CloudHSM's own library does (user guide, PKCS#11 mechanisms).
+So data of any size can be signed, on every token that signs digests.
+
+CBC and CTR data is divided into requests here, and the agent, which makes the PKCS#11 calls, divides those into pieces
+that CloudHSM accepts. GCM data cannot be divided and is refused above its limit.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from hsmctl.token.rules.mechanism import Mechanism
 HASHES = ("sha256", "sha384", "sha512", "sha224", "sha1")
 BLOCK = 16
 PIECE = 1 << 20
-"""Bytes of data in one request."""
+"""The most bytes of data in one request to the agent."""
 GCM_MOST = 16_224 - BLOCK
 """Maximum data that CloudHSM encrypts with GCM (user guide), without the tag, in bytes."""
 GCM_IV_BYTES = 12
@@ -39,7 +41,7 @@ DIGEST_INFO: Mapping[str, bytes] = {
 """The prefix of a digest in a PKCS#1 signature (RFC 8017, 9.2, note 1)."""
 ORDER_BYTES: Mapping[str, int] = {"P-224": 28, "P-256": 32, "P-384": 48, "P-521": 66, "secp256k1": 32, "Ed25519": 32}
 """Length of r and of s by curve, in bytes."""
-_MACS = {
+_SIGNING_BY_KEY_TYPE = {
     "RSA": ("rsa-pkcs", "rsa-pss"),
     "EC": ("ecdsa",),
     "EDWARDS": ("eddsa",),
@@ -53,7 +55,7 @@ ENCRYPTION = ("aes-gcm", "aes-cbc", "aes-ctr", "rsa-oaep", "rsa-pkcs")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Signing:
-    """How a key signs: the mechanism and its input."""
+    """The plan for a signature: the mechanism, and how its input is prepared."""
 
     algorithm: str
     hash: str
@@ -68,7 +70,7 @@ def signing_algorithms(key: Key) -> tuple[str, ...]:
     """Return the algorithms with which a key of this type can sign, the default first."""
     if key.curve == "X25519":
         return ()
-    return _MACS.get(key.key_type, ("hmac",) if _is_secret(key) else ())
+    return _SIGNING_BY_KEY_TYPE.get(key.key_type, ("hmac",) if _is_secret(key) else ())
 
 
 def fitting_hash(curve: str | None) -> str:
@@ -77,7 +79,10 @@ def fitting_hash(curve: str | None) -> str:
 
 
 def is_weak_hash(key: Key, digest: str) -> bool:
-    """Return whether a hash is weaker than an EC key; in FIPS mode, Client SDK 5.16 and newer then refuse to sign."""
+    """Return whether the hash named `digest` is weaker than an EC key's curve.
+
+    In FIPS mode, Client SDK 5.16 and newer then refuse to sign.
+    """
     if key.key_type != "EC" or not digest:
         return False
     needed_bytes = min(ORDER_BYTES.get(key.curve or "", 32), 64)
@@ -90,25 +95,25 @@ def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
     Raises:
         UsageError: The key's type does not support the algorithm.
     """
-    able = signing_algorithms(key)
-    chosen = algorithm or (able[0] if able else "")
-    if chosen not in able:
+    supported = signing_algorithms(key)
+    selected = algorithm or (supported[0] if supported else "")
+    if selected not in supported:
         raise UsageError(
-            f"cannot use {chosen or 'signatures'} with {key.identity}",
+            f"cannot use {selected or 'signatures'} with {key.identity}",
             f"its type is {key.algorithm or 'not a key'}",
-            f"it supports: {', '.join(able) or 'no signatures'}",
+            f"it supports: {', '.join(supported) or 'no signatures'}",
         )
-    if chosen == "rsa-pss":
+    if selected == "rsa-pss":
         size = hashlib.new(digest, usedforsecurity=False).digest_size
         mechanism = Mechanism(name="RSA_PKCS_PSS", hash=digest, salt=size)
-        return Signing(algorithm=chosen, hash=digest, mechanism=mechanism, token_hashes=False)
-    if chosen in ("eddsa", "ml-dsa", "hmac", "cmac"):
+        return Signing(algorithm=selected, hash=digest, mechanism=mechanism, token_hashes=False)
+    if selected in ("eddsa", "ml-dsa", "hmac", "cmac"):
         # Only HMAC uses the requested hash; the other algorithms have a fixed hash or none.
-        name = {"eddsa": "EDDSA", "ml-dsa": "ML_DSA", "cmac": "AES_CMAC"}.get(chosen) or _hmac_name(key, digest)
-        told = name.removesuffix("_HMAC").replace("_", "").lower() if chosen == "hmac" else ""
-        return Signing(algorithm=chosen, hash=told, mechanism=Mechanism(name=name), token_hashes=True)
-    name, prefix = ("ECDSA", b"") if chosen == "ecdsa" else ("RSA_PKCS", DIGEST_INFO[digest])
-    return Signing(algorithm=chosen, hash=digest, mechanism=Mechanism(name=name), token_hashes=False, prefix=prefix)
+        name = {"eddsa": "EDDSA", "ml-dsa": "ML_DSA", "cmac": "AES_CMAC"}.get(selected) or _hmac_name(key, digest)
+        hash_name = name.removesuffix("_HMAC").replace("_", "").lower() if selected == "hmac" else ""
+        return Signing(algorithm=selected, hash=hash_name, mechanism=Mechanism(name=name), token_hashes=True)
+    name, prefix = ("ECDSA", b"") if selected == "ecdsa" else ("RSA_PKCS", DIGEST_INFO[digest])
+    return Signing(algorithm=selected, hash=digest, mechanism=Mechanism(name=name), token_hashes=False, prefix=prefix)
 
 
 def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) -> bytes:
@@ -118,19 +123,19 @@ def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) ->
         UsageError: The given digest has the wrong length.
     """
     if prehashed:
-        wanted = hashlib.new(how.hash, usedforsecurity=False).digest_size
-        digest = _written_digest(at_most(parts, _DIGEST_FILE_BYTES))
-        if len(digest) != wanted:
+        digest_size = hashlib.new(how.hash, usedforsecurity=False).digest_size
+        digest = _parse_digest(at_most(parts, _DIGEST_FILE_BYTES))
+        if len(digest) != digest_size:
             raise UsageError(
                 "invalid digest" + f" of {len(digest)} bytes" * (len(digest) <= _DIGEST_FILE_BYTES),
-                f"a {how.hash} digest has {wanted} bytes",
+                f"a {how.hash} digest has {digest_size} bytes",
                 "give the right algorithm with --hash, or omit --prehashed if this is the data itself",
             )
         return how.prefix + digest
-    running = hashlib.new(how.hash, usedforsecurity=False)
+    hasher = hashlib.new(how.hash, usedforsecurity=False)
     for part in parts:
-        running.update(part)
-    return how.prefix + running.digest()
+        hasher.update(part)
+    return how.prefix + hasher.digest()
 
 
 def at_most(parts: Iterable[bytes], most: int) -> bytes:
@@ -143,19 +148,19 @@ def at_most(parts: Iterable[bytes], most: int) -> bytes:
     return data[: most + 1]
 
 
-def _written_digest(data: bytes) -> bytes:
+def _parse_digest(data: bytes) -> bytes:
     """Return the digest in a line of sha256sum or `openssl dgst`, or in hex alone; other data unchanged."""
     text = decoded(data, "the digest", strict=False).strip()
-    found = re.fullmatch(r"(?:.*= )?((?:[0-9a-fA-F]{2}){20,})(?: [ *].+)?", text)
-    if found:
-        return bytes.fromhex(found[1])
+    match = re.fullmatch(r"(?:.*= )?((?:[0-9a-fA-F]{2}){20,})(?: [ *].+)?", text)
+    if match:
+        return bytes.fromhex(match[1])
     return data
 
 
 def _hmac_name(key: Key, digest: str) -> str:
     """Return the name CKM_*_HMAC for the hash. A key type for one hash always uses that hash."""
-    own = key.key_type.removesuffix("-HMAC") if key.key_type.endswith("-HMAC") else digest.upper()
-    return f"{'SHA_1' if own == 'SHA1' else own}_HMAC"
+    hash_name = key.key_type.removesuffix("-HMAC") if key.key_type.endswith("-HMAC") else digest.upper()
+    return f"{'SHA_1' if hash_name == 'SHA1' else hash_name}_HMAC"
 
 
 def _is_secret(key: Key) -> bool:
@@ -163,42 +168,43 @@ def _is_secret(key: Key) -> bool:
 
 
 Piece = Callable[[bytes, Mechanism], bytes]
-"""Sends one piece of data to the token and returns the result."""
+"""Sends one piece of data to the token with a mechanism, and returns the result."""
 
 
-def cbc_encrypted(parts: Iterable[bytes], iv: bytes, once: Piece) -> Iterator[bytes]:
+def cbc_encrypted(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Iterator[bytes]:
     """Encrypt with CBC and PKCS#7 padding in pieces; the last block of one piece is the IV of the next."""
-    for piece, last in _pieces(parts):
-        fill = BLOCK - len(piece) % BLOCK
-        data = once(piece + bytes([fill]) * fill if last else piece, Mechanism(name="AES_CBC", iv=iv))
+    for piece, is_last in _pieces(parts):
+        padding_size = BLOCK - len(piece) % BLOCK
+        data = call_token(
+            piece + bytes([padding_size]) * padding_size if is_last else piece, Mechanism(name="AES_CBC", iv=iv)
+        )
         iv = data[-BLOCK:]
         yield data
 
 
-def cbc_decrypted(parts: Iterable[bytes], iv: bytes, once: Piece) -> Iterator[bytes]:
-    """Decrypt the output of `cbc_encrypted`.
+def cbc_decrypted(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Iterator[bytes]:
+    """Decrypt the output of `encrypt_cbc` in pieces, and remove the padding.
 
-    Raises:
-        Conflict: The data is not valid ciphertext, or it has another key or IV.
+    Raises Conflict if the data is not valid ciphertext, or was made with another key or IV.
     """
-    for piece, last in _pieces(parts):
+    for piece, is_last in _pieces(parts):
         if not piece or len(piece) % BLOCK:
             raise Conflict(
                 "cannot decrypt", "the data is not a multiple of the block size", "check the file and the algorithm"
             )
-        data = once(piece, Mechanism(name="AES_CBC", iv=iv))
+        data = call_token(piece, Mechanism(name="AES_CBC", iv=iv))
         iv = piece[-BLOCK:]
-        yield _remove_padding(data) if last else data
+        yield _remove_padding(data) if is_last else data
 
 
-def ctr_crypted(parts: Iterable[bytes], counter: bytes, once: Piece) -> Iterator[bytes]:
+def ctr_crypted(parts: Iterable[bytes], counter: bytes, call_token: Piece) -> Iterator[bytes]:
     """Encrypt or decrypt with CTR and a 128-bit counter, in pieces."""
     for piece, _ in _pieces(parts):
         if not piece:
             return
-        yield once(piece, Mechanism(name="AES_CTR", iv=counter))
-        following = int.from_bytes(counter) + (len(piece) + BLOCK - 1) // BLOCK
-        counter = (following % (1 << 128)).to_bytes(16)
+        yield call_token(piece, Mechanism(name="AES_CTR", iv=counter))
+        next_counter = int.from_bytes(counter) + (len(piece) + BLOCK - 1) // BLOCK
+        counter = (next_counter % (1 << 128)).to_bytes(16)
 
 
 def new_iv(algorithm: str) -> bytes:
@@ -209,22 +215,22 @@ def new_iv(algorithm: str) -> bytes:
 
 
 def _remove_padding(data: bytes) -> bytes:
-    fill = data[-1]
-    if not 1 <= fill <= BLOCK or data[-fill:] != bytes([fill]) * fill:
+    padding_size = data[-1]
+    if not 1 <= padding_size <= BLOCK or data[-padding_size:] != bytes([padding_size]) * padding_size:
         raise Conflict(
             "cannot decrypt",
             "invalid padding: wrong key or IV, or the data was modified",
             "check the key: " + Command("key show", Blank("KEY"), cluster=SAME_CLUSTER),
         )
-    return data[:-fill]
+    return data[:-padding_size]
 
 
 def _pieces(parts: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
     """Yield the data in pieces of whole blocks, and whether a piece is the last, which may be shorter or empty."""
-    waiting = b""
+    buffer = b""
     for part in parts:
-        waiting += part
-        while len(waiting) > PIECE:
-            yield waiting[:PIECE], False
-            waiting = waiting[PIECE:]
-    yield waiting, True
+        buffer += part
+        while len(buffer) > PIECE:
+            yield buffer[:PIECE], False
+            buffer = buffer[PIECE:]
+    yield buffer, True

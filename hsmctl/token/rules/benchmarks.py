@@ -1,4 +1,7 @@
-"""The benchmarks of `key bench`: algorithm, session key and statistics."""
+"""Defines the benchmarks of `key bench`, and combines their measurements.
+
+Each benchmark creates a temporary session key on the token, and signs or encrypts with it repeatedly.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ class Bench:
     name: str
     kind: KeyKind
     size: str
-    """The key's size."""
+    """The key's size in bits, or its curve."""
     how: str
     """`sign` or `encrypt`."""
     mechanism: Mechanism
@@ -25,15 +28,15 @@ class Bench:
     """Data in each operation, in bytes."""
 
     def offered(self, facts: TokenFacts) -> bool:
-        """Whether the token lists the mechanism."""
+        """Return whether the token lists the benchmark's mechanism."""
         return facts.offers(self.mechanism.name)
 
 
-def _signs(name: str, kind: KeyKind, size: str, mechanism: Mechanism, data: int) -> Bench:
-    return Bench(name=name, kind=kind, size=size, how="sign", mechanism=mechanism, bytes=data)
+def _signing_bench(name: str, kind: KeyKind, size: str, mechanism: Mechanism, data_bytes: int) -> Bench:
+    return Bench(name=name, kind=kind, size=size, how="sign", mechanism=mechanism, bytes=data_bytes)
 
 
-def _encrypts(name: str, mechanism: Mechanism) -> Bench:
+def _encryption_bench(name: str, mechanism: Mechanism) -> Bench:
     return Bench(name=name, kind=KeyKind.AES, size="256", how="encrypt", mechanism=mechanism, bytes=1024)
 
 
@@ -42,29 +45,30 @@ BENCHES: Mapping[str, Bench] = {
     bench.name: bench
     for bench in (
         *(
-            _signs(f"rsa-{bits}", KeyKind.RSA, bits, Mechanism(name="RSA_PKCS"), 51)
+            _signing_bench(f"rsa-{bits}", KeyKind.RSA, bits, Mechanism(name="RSA_PKCS"), 51)
             for bits in ("2048", "3072", "4096")
         ),
-        _signs("rsa-2048-pss", KeyKind.RSA, "2048", _PSS, 32),
-        _signs("ec-p256", KeyKind.EC, "P-256", Mechanism(name="ECDSA"), 32),
-        _signs("ec-p384", KeyKind.EC, "P-384", Mechanism(name="ECDSA"), 48),
-        _signs("ed25519", KeyKind.ED25519, "Ed25519", Mechanism(name="EDDSA"), 32),
-        _signs("hmac-sha256", KeyKind.GENERIC, "256", Mechanism(name="SHA256_HMAC"), 1024),
-        _encrypts("aes-256-cbc", Mechanism(name="AES_CBC", iv=bytes(16))),
-        _encrypts("aes-256-gcm", Mechanism(name="AES_GCM", iv=bytes(12))),
+        _signing_bench("rsa-2048-pss", KeyKind.RSA, "2048", _PSS, 32),
+        _signing_bench("ec-p256", KeyKind.EC, "P-256", Mechanism(name="ECDSA"), 32),
+        _signing_bench("ec-p384", KeyKind.EC, "P-384", Mechanism(name="ECDSA"), 48),
+        _signing_bench("ed25519", KeyKind.ED25519, "Ed25519", Mechanism(name="EDDSA"), 32),
+        _signing_bench("hmac-sha256", KeyKind.GENERIC, "256", Mechanism(name="SHA256_HMAC"), 1024),
+        _encryption_bench("aes-256-cbc", Mechanism(name="AES_CBC", iv=bytes(16))),
+        _encryption_bench("aes-256-gcm", Mechanism(name="AES_GCM", iv=bytes(12))),
     )
 }
-"""By name. Signatures are over a SHA-256 digest, or one in a DigestInfo; MACs and ciphertexts are over 1 KiB."""
+"""The benchmarks by name. Signatures are over a digest, which for RSA PKCS#1 is wrapped in a DigestInfo. MACs and
+ciphertexts are over 1 KiB."""
 
 
 def together(speeds: Sequence[Speed]) -> Speed:
-    """The total of several parallel conversations, from the first start to the last end."""
-    began = min(each.began for each in speeds)
-    end = max(each.began + each.seconds for each in speeds)
-    latencies = tuple(sorted(latency for each in speeds for latency in each.latencies))
-    return Speed(count=sum(each.count for each in speeds), began=began, seconds=end - began, latencies=latencies)
+    """Combine the measurements of parallel connections into one, from the first start to the last end."""
+    began = min(speed.began for speed in speeds)
+    end = max(speed.began + speed.seconds for speed in speeds)
+    latencies = tuple(sorted(latency for speed in speeds for latency in speed.latencies))
+    return Speed(count=sum(speed.count for speed in speeds), began=began, seconds=end - began, latencies=latencies)
 
 
 def percentile(latencies: Sequence[float], share: float) -> float:
-    """The nearest-rank percentile of sorted latencies."""
+    """Return the nearest-rank percentile of sorted latencies. `share` is between 0 and 1."""
     return latencies[max(0, ceil(len(latencies) * share) - 1)]

@@ -1,6 +1,7 @@
-"""What CloudHSM cannot do, as far as that is known without a login (user guide, PKCS#11 library of SDK 5.18).
+"""Tells in advance which key operations CloudHSM would refuse, so that a command can fail before any login.
 
-Each function gives the reason and the fix, or None. What is not documented is left to the library to refuse.
+Each check returns a `Limit` with the reason and the fix, or None if nothing known forbids the operation. The source is
+the user guide for the PKCS#11 library of SDK 5.18. What it does not document is left to the library to refuse.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _LONGEST_GENERIC = 6_400
 _SHORTEST_FIPS_GENERIC = 112
 _LONGEST_ID = 128
 _LONGEST_CERTIFICATE = 32 * 1024
-_FIRST_TYPE = "hsm1.medium"
+_HSM1_TYPE = "hsm1.medium"
 
 
 class Limit(NamedTuple):
@@ -34,14 +35,14 @@ class Limit(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CloudHsm:
-    """A token of CloudHSM's library, or an HSM of a lab."""
+    """Checks operations against the limits of a token of CloudHSM's library, or of an emulated lab HSM."""
 
     replica: Replica
     is_fips: Callable[[], bool] = lambda: False
-    """Whether the cluster is known to be in FIPS mode; asked only if it matters."""
+    """Returns whether the cluster is known to be in FIPS mode. It is called only if that matters."""
 
     def generating(self, spec: KeySpec) -> Limit | None:
-        """Why it cannot generate this key."""
+        """Return why CloudHSM cannot generate this key, or None."""
         if spec.kind is KeyKind.X25519:
             return Limit(
                 "CloudHSM does not support X25519 keys",
@@ -49,7 +50,7 @@ class CloudHsm:
                     "key generate", "EC", cluster=SAME_CLUSTER, options={"--for": "agree", "--label": Blank("NAME")}
                 ),
             )
-        if spec.kind in (KeyKind.ED25519, KeyKind.ML_DSA) and self.replica.hsm_type == _FIRST_TYPE:
+        if spec.kind in (KeyKind.ED25519, KeyKind.ML_DSA) and self.replica.hsm_type == _HSM1_TYPE:
             return Limit(
                 f"{spec.size} requires an hsm2m.medium cluster",
                 Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
@@ -60,28 +61,33 @@ class CloudHsm:
             why = "the cluster is in FIPS mode, and CloudHSM supports Ed25519 only in NON_FIPS mode"
             return Limit(why, Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}))
         attributes = spec.attributes or {}
-        found = (_attributes(spec.kind.upper(), kind, attributes.get(half, {})) for kind, half in HALVES.items())
-        size = self._size("GENERIC", int(spec.size)) if spec.kind is KeyKind.GENERIC else None
-        return size or next(filter(None, found), None)
+        attribute_limits = (
+            _attribute_limit(spec.kind.upper(), kind, attributes.get(half, {})) for kind, half in HALVES.items()
+        )
+        size_limit = self._size_limit("GENERIC", int(spec.size)) if spec.kind is KeyKind.GENERIC else None
+        return size_limit or next(filter(None, attribute_limits), None)
 
     def storing(self, template: Template, bits: int | None = None, curve: str | None = None) -> Limit | None:
-        """Why it cannot import or unwrap this object; `bits` and `curve` are for a template without values."""
+        """Return why CloudHSM cannot import or unwrap this object, or None.
+
+        `bits` and `curve` describe a key whose template has no values, as for unwrapping.
+        """
         object_class = CLASSES[int(template["class"])]
-        if len(_bytes(template, "label")) > LONGEST_LABEL:
+        if len(_bytes_attribute(template, "label")) > LONGEST_LABEL:
             return Limit(f"a label on CloudHSM has at most {LONGEST_LABEL} bytes", "choose a shorter label")
         if object_class is ObjectClass.CERTIFICATE:
-            return self._certificate(template)
+            return self._certificate_limit(template)
         key_type = KEY_TYPES.get(int(template["key_type"]), "")
         if key_type == "RSA":
-            bits = bits or int.from_bytes(_bytes(template, "modulus")).bit_length()
+            bits = bits or int.from_bytes(_bytes_attribute(template, "modulus")).bit_length()
         elif key_type == "GENERIC":
-            bits = bits or 8 * len(_bytes(template, "value"))
-        parameters = _bytes(template, "ec_params").hex()
-        unknown = _unknown_type(key_type, curve or CURVES.get(parameters, parameters))
-        return unknown or self._size(key_type, bits) or _attributes(key_type, object_class, template)
+            bits = bits or 8 * len(_bytes_attribute(template, "value"))
+        parameters = _bytes_attribute(template, "ec_params").hex()
+        type_limit = _type_limit(key_type, curve or CURVES.get(parameters, parameters))
+        return type_limit or self._size_limit(key_type, bits) or _attribute_limit(key_type, object_class, template)
 
     def using(self, mechanism: Mechanism) -> Limit | None:
-        """Why it cannot use this mechanism; RSA_PKCS stands for encryption."""
+        """Return why CloudHSM cannot use this mechanism, or None. RSA_PKCS here means encryption."""
         if mechanism.name == "HKDF_DERIVE":
             return Limit("CloudHSM does not support HKDF", _OTHER_TOKEN)
         if mechanism.mgf not in ("", mechanism.hash):
@@ -91,19 +97,19 @@ class CloudHsm:
         return None
 
     def wrapping_with(self, public: Template) -> Limit | None:
-        """Why it cannot wrap with a partner's RSA public key."""
+        """Return why CloudHSM cannot wrap with a partner's RSA public key, or None."""
         if limit := self.storing(public):
             return Limit(limit.why, "ask the partner for another key")
         return None
 
     def changing(self) -> Limit | None:
-        """Why it cannot change attributes of keys."""
+        """Return why the attributes of keys cannot be changed on this token, or None."""
         if self.replica.cluster_id:
             return None
         why = f"on CloudHSM this requires cloudhsm-cli, and the token {self.replica.name} has no cluster setting"
         return Limit(why, "add a client host, and " + set_token_cluster(self.replica.name))
 
-    def _size(self, key_type: str, bits: int | None) -> Limit | None:
+    def _size_limit(self, key_type: str, bits: int | None) -> Limit | None:
         if bits and key_type == "RSA" and str(bits) not in SIZES[KeyKind.RSA]:
             why = f"the key has {bits} bits, and CloudHSM takes RSA keys of 2048 to 4096 bits, in steps of 256"
             return Limit(
@@ -120,12 +126,12 @@ class CloudHsm:
             return Limit(f"the key has {bits} bits, and FIPS mode needs at least {_SHORTEST_FIPS_GENERIC}", fix)
         return None
 
-    def _certificate(self, template: Template) -> Limit | None:
-        if self.replica.hsm_type == _FIRST_TYPE:
+    def _certificate_limit(self, template: Template) -> Limit | None:
+        if self.replica.hsm_type == _HSM1_TYPE:
             return Limit("certificate storage requires an hsm2m.medium cluster", "keep the certificate in a file")
-        if len(_bytes(template, "value")) > _LONGEST_CERTIFICATE:
+        if len(_bytes_attribute(template, "value")) > _LONGEST_CERTIFICATE:
             return Limit("CloudHSM stores certificates of at most 32 KB", "keep the certificate in a file")
-        if len(_bytes(template, "id")) > _LONGEST_ID:
+        if len(_bytes_attribute(template, "id")) > _LONGEST_ID:
             return Limit(f"the id of a certificate on CloudHSM has at most {_LONGEST_ID} bytes", "choose another --id")
         return None
 
@@ -134,7 +140,10 @@ PKCS1_IN_FIPS = Limit("clusters in FIPS mode do not encrypt or decrypt with PKCS
 
 
 def is_cloudhsm(replica: Replica) -> bool:
-    """Whether the address shows CloudHSM's library or a lab; another library may only stand in for a cluster."""
+    """Return whether the address names CloudHSM's library or a lab HSM.
+
+    A `cluster_id` is not enough, because another library may stand in for a cluster.
+    """
     return _is_lab(replica) or "cloudhsm" in replica.address.partition("?")[0].rpartition("/")[2]
 
 
@@ -142,12 +151,12 @@ def _is_lab(replica: Replica) -> bool:
     return replica.address.startswith("tls:")
 
 
-def _bytes(template: Template, name: str) -> bytes:
+def _bytes_attribute(template: Template, name: str) -> bytes:
     value = template.get(name)
     return value if isinstance(value, bytes) else b""
 
 
-def _unknown_type(key_type: str, curve: str) -> Limit | None:
+def _type_limit(key_type: str, curve: str) -> Limit | None:
     if curve == "Ed25519":
         return Limit(
             "CloudHSM cannot import Ed25519 keys",
@@ -161,16 +170,16 @@ def _unknown_type(key_type: str, curve: str) -> Limit | None:
     return None
 
 
-def _attributes(key_type: str, object_class: ObjectClass, asked: Mapping[str, object]) -> Limit | None:
+def _attribute_limit(key_type: str, object_class: ObjectClass, attributes: Mapping[str, object]) -> Limit | None:
     for name in ("private", "sensitive"):
-        if asked.get(name) is False:
+        if attributes.get(name) is False:
             return Limit(f"every key on CloudHSM is {name}", f"omit --attr {name}=false")
-    if "copyable" in asked:
+    if "copyable" in attributes:
         return Limit("CloudHSM does not support the attribute copyable", "omit --attr copyable")
-    if asked.get("always_authenticate"):
+    if attributes.get("always_authenticate"):
         return Limit("CloudHSM cannot ask for the PIN at every use of a key", _OTHER_TOKEN)
-    able = (*possible_uses(key_type, object_class), "derive")
+    allowed_uses = (*possible_uses(key_type, object_class), "derive")
     for use in USES:
-        if asked.get(use) and use not in able:
+        if attributes.get(use) and use not in allowed_uses:
             return Limit(f"a {object_class} of the type {key_type} cannot {use}", f"omit --attr {use}=true")
     return None

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 NEARLY = 80
-"""Percent of a limit that causes a warning (user guide, hsm-metrics-cw)."""
+"""The percentage of a limit from which its use causes a warning (user guide, hsm-metrics-cw)."""
 FULL = 95
-"""Percent of a limit that is critical."""
+"""The percentage of a limit from which its use is critical."""
 
 HSMS = 28
 """Maximum HSMs in a cluster."""
@@ -37,10 +37,10 @@ _LIMITS: Mapping[str, Limits] = {
 
 
 def limits(hsm_type: str) -> Limits:
-    """The limits of an HSM type; an unknown type gets those of the newest."""
+    """Return the limits of an HSM type. An unknown type gets those of the newest."""
     return _LIMITS.get(hsm_type, _LIMITS["hsm2m.medium"])
 
 
 def is_nearly_full(used: int, limit: int) -> bool:
-    """Whether so much of a limit is used that it causes a warning."""
+    """Return whether so much of a limit is used that it causes a warning."""
     return 100 * used >= NEARLY * limit

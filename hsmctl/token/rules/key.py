@@ -1,4 +1,8 @@
-"""Keys and other objects of a token: their names, fingerprints and attributes, and specifications for new keys.
+"""The values that describe keys and other objects on a PKCS#11 token, and keys that are to be created.
+
+A `Key` is what a listing shows of one object on one *replica*, which is an HSM or a token. Its `Identity` says which
+objects of different replicas correspond. Its `Material`, a fingerprint, and its `Proof`, the result of using the key on
+a challenge, say whether they hold the same value.
 
 Numbers are those of PKCS#11 3.1 (CKO_*, CKK_*). Labels and ids are raw bytes, because replicas are compared by their
 bytes; only `text` converts them for display.
@@ -78,9 +82,9 @@ CURVES: Mapping[str, str] = {
 
 
 class Identity(NamedTuple):
-    """What matches an object on one replica to an object on another, if there is no key reference.
+    """An object's class, id and label, which match it across replicas if there is no key reference.
 
-    A tuple, because a comparison hashes half a million of them.
+    It is a tuple for speed, because a comparison hashes half a million of them.
     """
 
     object_class: ObjectClass
@@ -106,7 +110,7 @@ class MaterialKind(StrEnum):
 
 
 class Material(NamedTuple):
-    """A key's fingerprint: `digest` is compared, `kind` says how much the result is worth."""
+    """A key's fingerprint. `digest` is compared, and `kind` says how much a match proves."""
 
     kind: MaterialKind
     digest: bytes
@@ -156,14 +160,14 @@ class Key:
     """Whether the key exists in one session only, and so on one HSM."""
     material: Material | None = None
     pair_hint: bytes = field(default=b"", compare=False)
-    """Of an EC key, the fingerprint that the other half of its pair has, if the token shows it."""
+    """For an EC key, the fingerprint of the other half of its pair, if the token shows it."""
     proof: Proof | None = None
     """The result of a challenge, in addition to the fingerprint, if keys were used."""
     owner: str = ""
     """The crypto user that owns it, in a listing of a whole cluster; PKCS#11 does not show it."""
 
     def answering(self, proof: Proof | None) -> Key:
-        """Copy the key with this proof. A large check does so 50,000 times, and `replace` is ten times slower."""
+        """Return a copy with this proof. A large check makes 50,000, and `replace` is ten times slower."""
         return Key(
             identity=self.identity,
             key_type=self.key_type,
@@ -179,7 +183,7 @@ class Key:
 
     @property
     def algorithm(self) -> str:
-        """Return the type with its size or curve: AES-256, RSA-2048, EC P-256."""
+        """The type with its size or curve: AES-256, RSA-2048, EC P-256."""
         if self.curve:
             return f"{self.key_type} {self.curve}"
         if self.bits and self.key_type:
@@ -239,9 +243,11 @@ def check_spec(spec: KeySpec) -> None:
             guide).
     """
     if spec.size not in SIZES[spec.kind]:
-        made = "8 to 6400 bits" if spec.kind is KeyKind.GENERIC else ", ".join(SIZES[spec.kind])
+        supported = "8 to 6400 bits" if spec.kind is KeyKind.GENERIC else ", ".join(SIZES[spec.kind])
         raise UsageError(
-            f"invalid size {spec.size} for a {spec.kind} key", f"CloudHSM supports {made}", "choose one with --size"
+            f"invalid size {spec.size} for a {spec.kind} key",
+            f"CloudHSM supports {supported}",
+            "choose one with --size",
         )
     for label in (spec.label, spec.public_label or spec.label):
         if not 1 <= len(label) <= LONGEST_LABEL:

@@ -1,6 +1,7 @@
-"""The key availability check of Client SDK 5: a client creates and uses only keys that two HSMs have.
+"""The errors and hints for the key availability check of CloudHSM's Client SDK 5.
 
-It refuses only after 87 s (reported in RadiumGu/pix-proxy-samples).
+With that check on, a client creates and uses only keys that two HSMs have. It refuses any other key only after 87 s
+(reported in RadiumGu/pix-proxy-samples), which looks like a hang, so progress messages and timeouts name it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ class KeyUnavailable(Conflict):
 
     @property
     def reference(self) -> str:
-        """Return the key that the message names, as cloudhsm-cli writes references; one wording names none."""
+        """The key reference in the message, as cloudhsm-cli writes it; empty if the message has none."""
         match = re.search(r"Key (0x[0-9a-fA-F]{1,16}|[0-9]{1,20}) does not meet", self.why)
         if match is None:
             return ""
@@ -29,18 +30,18 @@ class KeyUnavailable(Conflict):
 
 
 def waiting_for(work: str) -> str:
-    """Return what a progress line says while the check may hold up the work."""
+    """Return the progress message for work that the check may be holding up."""
     return f"waiting for {work}; the key availability check can take 87 s"
 
 
 def one_hsm_fix(component: str) -> str:
-    """Return what to do if the component, `cli` or `pkcs11`, has a single HSM."""
+    """Return the hint for a client that has only one HSM. `component` is `cli` or `pkcs11`."""
     disable = f"run configure-{component} --disable-key-availability-check on the client host"
     return f"{disable}, or get a second HSM to answer: " + Command("status", cluster=SAME_CLUSTER)
 
 
 def with_likely_cause(time_out: Unreachable) -> Unreachable:
-    """Return a time-out of work on keys, with the check as a possible cause."""
+    """Return a copy of a timeout error that names the check as a possible cause."""
     check = Command("sync check", cluster=SAME_CLUSTER)
     fix = f"add --timeout {larger_limit()} to get its answer, or look for such keys: " + check
     return type(time_out)(time_out.what, f"{time_out.why}; {_SLOW_REFUSAL}", fix)

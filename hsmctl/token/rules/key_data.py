@@ -1,4 +1,8 @@
-"""Data of keys and certificates that are imported or exported; secret values are left out of `repr`."""
+"""The values that pass between key files and tokens: parsed keys, certificate fields and attribute templates.
+
+The `key` commands fill them from files and certificates, so that the rules need no cryptographic library. Secret values
+are left out of `repr`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,8 @@ Template = Mapping[str, Value]
 
 
 Sign = Callable[[bytes, str, str], bytes]
-"""Signs data with an algorithm of `token.rules.algorithms` and a hash, in the format for X.509."""
+"""A function that signs data. It takes the data, an algorithm of `token.rules.algorithms` and a hash, and returns the
+signature as X.509 encodes it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,9 +36,9 @@ class Imported:
     template: Mapping[str, bool | int | bytes] = field(repr=False)
     """The attributes for C_CreateObject: class, key_type and the values."""
     wrapped_form: bytes = field(repr=False, default=b"")
-    """The form for wrapping, if the token accepts no unencrypted key: PKCS#8, or the secret itself."""
+    """The bytes to wrap if the token accepts no unencrypted key: PKCS#8, or the secret itself."""
     public: Imported | None = None
-    """The public key, if the private one does not show it on a token."""
+    """The public key to store beside a private key that does not reveal it on a token."""
     public_key: bytes = b""
     """The public key of a key pair or certificate, DER."""
     certificates: tuple[Imported, ...] = ()
@@ -41,7 +46,7 @@ class Imported:
     purpose: Purpose | None = None
     """What the file says that the key is for."""
     warning: str = ""
-    """What the file says and a token cannot keep."""
+    """A warning about information in the file that a token cannot keep; empty if there is none."""
 
 
 class Peer(NamedTuple):
@@ -75,8 +80,9 @@ class CertificateFacts:
     not_before: str
     not_after: str
     authority: bool
+    """Whether it is the certificate of a CA."""
     sha256: str
 
     def has_expired(self, now: datetime) -> bool:
-        """Return whether its end has passed; that of a certificate that cannot be read is unknown."""
+        """Return whether the certificate has expired; False if its end date could not be read."""
         return bool(self.not_after) and datetime.fromisoformat(self.not_after) < now

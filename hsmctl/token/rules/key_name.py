@@ -1,8 +1,9 @@
-"""Key names on a command line: a label, `id:HEX`, `fingerprint:HEX`, a key-reference, or a PKCS#11 URI.
+"""Parses the name of a key as an operator types it, and picks the object that it means.
 
-A name must match exactly one object. If several match, the class that the command needs decides (a private key to sign,
-a public key to verify); otherwise the command fails and lists them. The name of one half of a pair also stands for the
-other, if a command needs that.
+A name is a label, `id:HEX`, `fingerprint:HEX`, a key-reference of cloudhsm-cli, or a PKCS#11 URI. It must match exactly
+one object. If several match, the class that the command needs decides (a private key to sign, a public key to verify);
+otherwise the command fails and lists them. The name of one half of a key pair also stands for the other, if a command
+needs that.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClas
 from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
 
-_SHOWN = 5
+_MOST_SHOWN = 5
 """Maximum number of matches in an error message."""
-_LONGEST = 65_536
+_LONGEST_NAME = 65_536
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +31,7 @@ class KeyName:
     text: str
     """The original text."""
     uri: Uri = field(default_factory=Uri)
+    """The attributes that the name asks for. Every form of name is converted to a URI."""
 
     @classmethod
     def parse(cls, text: str) -> KeyName:
@@ -38,16 +40,16 @@ class KeyName:
         Raises:
             UsageError: The name is empty, or its URI or hex value is invalid.
         """
-        if not text or len(text) > _LONGEST:
+        if not text or len(text) > _LONGEST_NAME:
             raise UsageError(
                 "invalid key name", "the name is empty or too long", Command("key list", cluster=SAME_CLUSTER)
             )
         if text.startswith(SCHEME):
             return cls(text=text, uri=Uri.parse(text))
         if text.startswith("id:"):
-            return cls(text=text, uri=Uri(key_id=_hex(text, "id:")))
+            return cls(text=text, uri=Uri(key_id=_hex_after_prefix(text, "id:")))
         if text.startswith("fingerprint:"):
-            if not (digest := _hex(text, "fingerprint:")):
+            if not (digest := _hex_after_prefix(text, "fingerprint:")):
                 raise UsageError(
                     f"invalid key name {text}",
                     "the fingerprint is empty",
@@ -58,36 +60,36 @@ class KeyName:
 
     @property
     def reference(self) -> str:
-        """The key-reference that the text may be, as cloudhsm-cli prints it; else empty."""
-        found = re.fullmatch(r"(?:key-reference[=:])?0x([0-9a-f]{1,16})", self.text.lower())
-        if found:
-            return f"0x{found[1]:0>16}"
+        """The text as a key-reference of cloudhsm-cli, if it could be one; otherwise empty."""
+        match = re.fullmatch(r"(?:key-reference[=:])?0x([0-9a-f]{1,16})", self.text.lower())
+        if match:
+            return f"0x{match[1]:0>16}"
         return ""
 
     @property
     def names_one_half(self) -> bool:
-        """Whether it is a URI with a type, which never stands for the other half of a pair."""
+        """Whether the name is a URI with a type, which never stands for the other half of a pair."""
         return self.text.startswith(SCHEME) and self.uri.object_class is not None
 
     @property
     def template(self) -> Mapping[str, bytes | int]:
-        """The attributes that the token can search for; tokens differ in whether an object has an empty one."""
-        wanted = {"label": self.uri.label, "id": self.uri.key_id}
-        found: dict[str, bytes | int] = {name: value for name, value in wanted.items() if value}
+        """The attributes to search the token for. Empty values are left out, because tokens differ on them."""
+        values = {"label": self.uri.label, "id": self.uri.key_id}
+        template: dict[str, bytes | int] = {name: value for name, value in values.items() if value}
         if self.uri.object_class is not None:
-            found["class"] = CLASS_NUMBERS[self.uri.object_class]
-        return found
+            template["class"] = CLASS_NUMBERS[self.uri.object_class]
+        return template
 
     def fits(self, key: Key) -> bool:
-        """Whether the name matches this object."""
+        """Return whether the name matches this object."""
         identity = key.identity
-        wanted = (
+        pairs = (
             (self.uri.label, identity.label),
             (self.uri.key_id, identity.key_id),
             (self.uri.object_class, identity.object_class),
         )
-        same = all(want is None or want == has for want, has in wanted)
-        return same and self.uri.fits_fingerprint(key.material)
+        is_match = all(expected is None or expected == actual for expected, actual in pairs)
+        return is_match and self.uri.fits_fingerprint(key.material)
 
 
 class NoSuchKey(Conflict):
@@ -99,51 +101,49 @@ class NoSuchKey(Conflict):
 
 
 def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
-    """The one object that a name matches; of several, the one with the best class.
+    """Return the one object among `keys` that a name matches, preferring the best class.
+
+    Raises NoSuchKey if none matches or none has a usable class, and Conflict if several match.
 
     Args:
-        name: the name.
-        keys: the objects to choose from.
-        classes: the usable classes, the best first; empty for any.
-        where: the replica's name, for the message.
-
-    Raises:
-        NoSuchKey: No object matches, or none has a usable class.
-        Conflict: Several match.
+        classes: The usable classes, the best first; empty for any.
+        where: The name of the HSM or token, for the message.
     """
-    fitting = [key for key in keys if name.fits(key)]
-    if not fitting:
+    matches = [key for key in keys if name.fits(key)]
+    if not matches:
         where = where or "this cluster or token"
         why = f"no such key is visible to this user on {where}"
         if name.reference:
             why = f"no key on {where} has this label, and key-references cannot be looked up here"
-        raise NoSuchKey(f"no key {name.text}", why, _how_to_find(name), name=name)
-    if needs_other_half(name, fitting, classes):
-        key, public, _ = group_of(fitting[0], keys)
-        fitting = [key, *public]
+        raise NoSuchKey(f"no key {name.text}", why, _not_found_hint(name), name=name)
+    if needs_other_half(name, matches, classes):
+        key, public, _ = group_of(matches[0], keys)
+        matches = [key, *public]
     if name.uri.is_shared:
         why = "several objects had this class, id, label and fingerprint when this URI was printed"
         raise Conflict(
             f"{name.text} is ambiguous", why, Command("key rename", name.text, Blank("NEW"), cluster=SAME_CLUSTER)
         )
-    serving = [key for key in fitting if key.identity.object_class in classes] if classes else fitting
-    for wanted in classes:
-        best = [key for key in serving if key.identity.object_class is wanted]
+    usable = [key for key in matches if key.identity.object_class in classes] if classes else matches
+    for object_class in classes:
+        best = [key for key in usable if key.identity.object_class is object_class]
         if best:
-            serving = best
+            usable = best
             break
-    if not serving:
-        has = ", ".join(sorted({str(key.identity.object_class) for key in fitting}))
-        raise NoSuchKey(f"cannot use {name.text}", f"it is a {has}", f"name a {' or a '.join(classes)}", name=name)
-    if len(serving) > 1:
-        raise Conflict(
-            f"{len(serving)} objects match {name.text}", _candidates(serving), "specify one of them by its URI"
+    if not usable:
+        actual_classes = ", ".join(sorted({str(key.identity.object_class) for key in matches}))
+        raise NoSuchKey(
+            f"cannot use {name.text}", f"it is a {actual_classes}", f"name a {' or a '.join(classes)}", name=name
         )
-    return serving[0]
+    if len(usable) > 1:
+        raise Conflict(
+            f"{len(usable)} objects match {name.text}", _list_matches(usable), "specify one of them by its URI"
+        )
+    return usable[0]
 
 
 def label_naming(key: Key, keys: Sequence[Key]) -> str:
-    """The key's label, if every command would take it for this one of the keys; else empty.
+    """Return the key's label if it can be typed and names only this key among `keys`; otherwise empty.
 
     A private key may share it with a public key and a certificate that have its id.
     """
@@ -162,35 +162,42 @@ def label_naming(key: Key, keys: Sequence[Key]) -> str:
 
 
 def name_in_result(name: str) -> str:
-    """How the text of a result calls the key that a command has used: a URI by its label, if it has one."""
+    """Return the name to show for a key in a command's result. A URI is shortened to its label."""
     if name.startswith(SCHEME) and (label := Uri.parse(name).label):
         return text(label)
     return name
 
 
 def needs_other_half(name: KeyName, fitting: Sequence[Key], classes: Sequence[ObjectClass]) -> bool:
-    """Whether a name matches only one half of a pair, and only the other is usable."""
+    """Return whether the name matches just one half of a pair, and only the other half is usable.
+
+    Args:
+        fitting: The objects that the name matches.
+    """
     if len(fitting) != 1 or name.names_one_half:
         return False
     halves = {ObjectClass.PRIVATE, ObjectClass.PUBLIC}
-    has = fitting[0].identity.object_class
-    return has in halves and halves.intersection(classes) == halves - {has}
+    matched_class = fitting[0].identity.object_class
+    return matched_class in halves and halves.intersection(classes) == halves - {matched_class}
 
 
-def _how_to_find(name: KeyName) -> str:
-    """The next step if nothing matches. Other programs write ids in hex digits, which a URI reads as characters."""
+def _not_found_hint(name: KeyName) -> str:
+    """Return the hint for a name that matches nothing.
+
+    Other programs write ids in hex digits, which a label or a URI would take as characters.
+    """
     if name.text.startswith(SCHEME):
-        if key_id := _written_id((name.uri.key_id or b"").decode("ascii", "replace")):
+        if key_id := _parse_id((name.uri.key_id or b"").decode("ascii", "replace")):
             return f"if the id is hexadecimal, write {shell_word(replace(name.uri, key_id=key_id))}"
-    elif not name.reference and (key_id := _written_id(name.text.lower().removeprefix("id="))):
+    elif not name.reference and (key_id := _parse_id(name.text.lower().removeprefix("id="))):
         return f"if this is an id, write id:{key_id.hex()}; to see all keys: " + Command(
             "key list", cluster=SAME_CLUSTER
         )
     return Command("key list", cluster=SAME_CLUSTER)
 
 
-def _written_id(text: str) -> bytes:
-    """The id in `7331`, `0x7331`, `73:31` or `%73%31`; empty for other text."""
+def _parse_id(text: str) -> bytes:
+    """Return the id that is written as `7331`, `0x7331`, `73:31` or `%73%31`; empty for other text."""
     try:
         return _from_hex(text)
     except ValueError:
@@ -201,14 +208,14 @@ def _from_hex(text: str) -> bytes:
     return bytes.fromhex(re.sub("[:%]", " ", text.lower().removeprefix("0x")))
 
 
-def _candidates(keys: Sequence[Key]) -> str:
-    """The matching objects, each by a URI that matches only this one, if its fingerprint is known."""
+def _list_matches(keys: Sequence[Key]) -> str:
+    """List the first objects, each by a URI that matches only that one if its fingerprint is known."""
     uris = list(map(exact_uris(keys), keys))
-    rest = f" and {len(uris) - _SHOWN} more" if len(uris) > _SHOWN else ""
-    return ", ".join(uris[:_SHOWN]) + rest
+    rest = f" and {len(uris) - _MOST_SHOWN} more" if len(uris) > _MOST_SHOWN else ""
+    return ", ".join(uris[:_MOST_SHOWN]) + rest
 
 
-def _hex(text: str, prefix: str) -> bytes:
+def _hex_after_prefix(text: str, prefix: str) -> bytes:
     try:
         return _from_hex(text.removeprefix(prefix))
     except ValueError:

@@ -1,7 +1,8 @@
-"""Joins private keys with their public keys, from a listing alone: no key is used.
+"""Matches private keys with their public keys from a listing alone, without using any key.
 
-PKCS#11 has no link between the halves of a pair. Most tools give them one id, but cloudhsm-cli and AWS's JCE provider
-give them two labels and no id. Names join two keys only if their types and values do not contradict that.
+PKCS#11 has no link between the two *halves* of a pair. Most tools give them one id, but cloudhsm-cli and AWS's JCE
+provider give them two labels and no id. So the halves are matched by id, then by label, then by public value or check
+value. Names match two keys only if their types and values do not contradict that.
 """
 
 from __future__ import annotations
@@ -43,67 +44,85 @@ def group_pairs(keys: Iterable[Key]) -> list[KeyGroup]:
         for half in (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
     )
     pairs: dict[int, KeyGroup] = {}
-    moved: set[int] = set()
+    paired_indexes: set[int] = set()
     for joined_by, link in _LINKS:
-        halves = _by_link(public, link) if private else {}
-        for shared, (index, *rivals) in _by_link(private, link).items() if halves else ():
+        public_by_link = _by_link(public, link) if private else {}
+        for shared, (index, *rivals) in _by_link(private, link).items() if public_by_link else ():
             key = keys[index]
-            own = [] if rivals else [each for each in halves.get(shared, ()) if may_be_pair(key, keys[each])]
-            if own := own[: 1 if joined_by is JoinedBy.PUBLIC_VALUE else None]:
-                proof = _evidence(key, keys[own[0]]) or joined_by
-                pairs[index] = KeyGroup(private.pop(index), tuple(map(public.pop, own)), proof)
-                moved.update(own)
-    return [pairs.get(index) or KeyGroup(key) for index, key in enumerate(keys) if index not in moved]
+            partners = (
+                []
+                if rivals
+                else [
+                    public_index
+                    for public_index in public_by_link.get(shared, ())
+                    if may_be_pair(key, keys[public_index])
+                ]
+            )
+            if partners := partners[: 1 if joined_by is JoinedBy.PUBLIC_VALUE else None]:
+                evidence = _evidence(key, keys[partners[0]]) or joined_by
+                pairs[index] = KeyGroup(private.pop(index), tuple(map(public.pop, partners)), evidence)
+                paired_indexes.update(partners)
+    return [pairs.get(index) or KeyGroup(key) for index, key in enumerate(keys) if index not in paired_indexes]
 
 
 def group_of(key: Key, keys: Iterable[Key]) -> KeyGroup:
     """Return the group of one of a token's objects."""
-    return next((each for each in group_pairs(keys) if key == each.key or key in each.public), KeyGroup(key))
+    return next((group for group in group_pairs(keys) if key == group.key or key in group.public), KeyGroup(key))
 
 
 def other_halves(chosen: Iterable[Key], keys: Iterable[Key]) -> list[Key]:
-    """Return the halves that are missing from the chosen objects; none for a pair whose public key is in doubt."""
-    named = set(chosen)
+    """Return the other halves of the `selected` keys, unless they are selected too.
+
+    A pair with several possible public keys is skipped.
+    """
+    selected_set = set(chosen)
     pairs = ((key, *public) for key, public, _ in group_pairs(keys) if len(public) == 1)
-    return [half for pair in pairs if named.intersection(pair) for half in pair if half not in named]
+    return [half for pair in pairs if selected_set.intersection(pair) for half in pair if half not in selected_set]
 
 
-def with_unknown_half(chosen: Iterable[Key], keys: Iterable[Key]) -> Iterator[Key]:
-    """Yield the chosen objects whose other half may be on the token, but cannot be told from the listing."""
-    named = set(chosen)
+def with_unknown_half(selected: Iterable[Key], keys: Iterable[Key]) -> Iterator[Key]:
+    """Yield the selected keys whose other half may be on the token, but cannot be identified."""
+    selected_set = set(selected)
     groups = group_pairs(keys)
-    yield from (key for each in groups if len(each.public) > 1 for key in (each.key, *each.public) if key in named)
+    yield from (
+        key for group in groups if len(group.public) > 1 for key in (group.key, *group.public) if key in selected_set
+    )
     private, public = (
-        [each.key for each in groups if not each.public and each.key.identity.object_class is half]
+        [group.key for group in groups if not group.public and group.key.identity.object_class is half]
         for half in (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
     )
-    yield from (key for key in private if key in named and any(may_be_pair(key, each) for each in public))
-    yield from (key for key in public if key in named and any(may_be_pair(each, key) for each in private))
+    yield from (
+        key for key in private if key in selected_set and any(may_be_pair(key, public_key) for public_key in public)
+    )
+    yield from (
+        key for key in public if key in selected_set and any(may_be_pair(private_key, key) for private_key in private)
+    )
 
 
 def may_be_pair(private: Key, public: Key) -> bool:
     """Return whether nothing in the listing shows that the two belong to different pairs."""
     if (private.key_type, private.curve) != (public.key_type, public.curve):
         return False
-    for value in (_public_value, check_value):
-        if (one := value(private)) and (other := value(public)):
-            return one == other
+    for value_of in (_public_value, check_value):
+        if (private_value := value_of(private)) and (public_value := value_of(public)):
+            return private_value == public_value
     return True
 
 
 def _evidence(private: Key, public: Key) -> JoinedBy | None:
-    """Return the value that both halves show."""
+    """Return the kind of value that both halves show, which confirms the pair; None if there is none."""
     if _public_value(private) and _public_value(public):
         return JoinedBy.PUBLIC_VALUE
     return JoinedBy.CHECK_VALUE if check_value(private) and check_value(public) else None
 
 
 def _by_link(keys: Mapping[int, Key], link: Callable[[Key], Hashable]) -> dict[Hashable, list[int]]:
-    found: dict[Hashable, list[int]] = {}
+    """Group the indexes of keys by what `link` returns for them. Keys with an empty result are left out."""
+    groups: dict[Hashable, list[int]] = {}
     for index, key in keys.items():
         if shared := link(key):
-            found.setdefault(shared, []).append(index)
-    return found
+            groups.setdefault(shared, []).append(index)
+    return groups
 
 
 def _public_value(key: Key) -> bytes:
@@ -120,7 +139,7 @@ def check_value(key: Key) -> bytes:
 
 
 def _label_stem(key: Key) -> Hashable:
-    """Return the label without the word for its half; keys with an id are not joined by that."""
+    """Return the words of the label without `private` or `public`; nothing for a key that has an id."""
     stem = b"" if key.identity.key_id else HALF_IN_LABEL.sub(b"", key.identity.label.lower())
     return tuple(re.findall(rb"[^-_:. ]+", stem))
 
@@ -133,4 +152,5 @@ _LINKS: tuple[tuple[JoinedBy, Callable[[Key], Hashable]], ...] = (
     (JoinedBy.PUBLIC_VALUE, _public_value),
     (JoinedBy.CHECK_VALUE, check_value),
 )
-"""What the halves may have in common. Names come first, because a token can hold several copies of one key."""
+"""The functions that return what two halves may share, in the order in which they are tried. Names come first, because
+a token can hold several copies of one key."""

@@ -1,7 +1,11 @@
-"""Key purposes and the attributes that follow from them: each purpose permits one kind of use.
+"""Derives the PKCS#11 attributes of a new key from the options `--for PURPOSE` and `--attr NAME=BOOL`.
 
-A key that can both wrap and decrypt can reveal the keys that it wrapped, so no purpose combines the two (NIST SP 800-57
-part 1, 5.2: one use for a key). To combine uses, name each attribute.
+A *use* is an attribute such as CKA_SIGN, and each purpose permits one kind of use. A key that can both wrap and decrypt
+can reveal the keys that it wrapped, so no purpose combines the two (NIST SP 800-57 part 1, 5.2). To combine uses, the
+operator names each attribute.
+
+A *half* is `private` or `public` in a key pair, or `secret` for a symmetric key. `named` always holds the attributes
+from `--attr`.
 """
 
 from __future__ import annotations
@@ -33,9 +37,10 @@ USE_WORDS: Mapping[str, Purpose] = {
     "verify": Purpose.SIGN,
     "derive": Purpose.DERIVE,
 }
-"""The uses that lists show, with the purpose that permits each. They are accepted, and not offered."""
+"""The uses that key listings show, each with the purpose that permits it. `--for` accepts them too, but does not offer
+them."""
 PURPOSE_WORDS: Mapping[str, Purpose] = {**{purpose.value: purpose for purpose in Purpose}, **USE_WORDS}
-"""All that `--for` takes."""
+"""Every word that `--for` accepts."""
 _SIGNS: Mapping[str, tuple[str, ...]] = {"secret": ("sign", "verify"), "private": ("sign",), "public": ("verify",)}
 _USES: Mapping[Purpose, Mapping[str, tuple[str, ...]]] = {
     Purpose.SIGN: _SIGNS,
@@ -48,6 +53,7 @@ _USES: Mapping[Purpose, Mapping[str, tuple[str, ...]]] = {
     Purpose.AGREE: {"private": ("derive",), "public": ()},
     Purpose.DERIVE: {"secret": ("derive",), "private": ("derive",)},
 }
+"""The uses that each purpose permits, by half."""
 _KINDS: Mapping[Purpose, frozenset[KeyKind]] = {
     Purpose.SIGN: frozenset(KeyKind) - {KeyKind.X25519},
     Purpose.TLS: frozenset({KeyKind.RSA, KeyKind.EC, KeyKind.ED25519}),
@@ -59,6 +65,7 @@ _KINDS: Mapping[Purpose, frozenset[KeyKind]] = {
     Purpose.AGREE: frozenset({KeyKind.EC, KeyKind.X25519}),
     Purpose.DERIVE: frozenset({KeyKind.AES, KeyKind.GENERIC, KeyKind.EC, KeyKind.X25519}),
 }
+"""The key types that fit each purpose."""
 _DEFAULTS: Mapping[KeyKind, Purpose] = {
     KeyKind.AES: Purpose.DATA,
     KeyKind.GENERIC: Purpose.HMAC,
@@ -81,8 +88,8 @@ _SETTABLE = (*USES, "private", "sensitive", "extractable", "wrap_with_trusted", 
 
 def possible_uses(key_type: str, object_class: ObjectClass) -> tuple[str, ...]:
     """Return the uses that a key of this type can have: generic secrets and keys on curves neither encrypt nor wrap."""
-    ciphers = key_type not in ("GENERIC", "EC", "EDWARDS", "ED25519", "ML-DSA")
-    return tuple(use for use in POSSIBLE_USES[object_class] if ciphers or use in ("sign", "verify", "derive"))
+    can_encrypt = key_type not in ("GENERIC", "EC", "EDWARDS", "ED25519", "ML-DSA")
+    return tuple(use for use in POSSIBLE_USES[object_class] if can_encrypt or use in ("sign", "verify", "derive"))
 
 
 def purposes_of(kind: KeyKind) -> tuple[Purpose, ...]:
@@ -96,29 +103,30 @@ def purposes_of(kind: KeyKind) -> tuple[Purpose, ...]:
 def attributes_for(
     kind: KeyKind, purpose: Purpose | None = None, named: Mapping[str, bool] | None = None
 ) -> dict[str, dict[str, bool]]:
-    """Return the attributes of a new key by half.
+    """Return the attributes of a new key, by half.
 
-    `public.encrypt` sets an attribute of the public key; without a prefix, the name
-        applies to the private or secret key.
+    The uses are those of the purpose. Without a purpose they are the key type's default, unless `named` has a use: then
+    only the named uses are permitted.
 
-    If any use is named, only the named uses are permitted; otherwise those of the purpose or the key type.
+    Raises UsageError if the purpose does not fit the key type, or an attribute names a half that the key lacks.
 
-    Raises:
-        UsageError: The purpose does not fit the key type, or an attribute cannot be set.
+    Args:
+        named: The attributes from `--attr`. `public.encrypt` sets one of the public key; a name without a prefix
+            applies to the private or secret key.
     """
     if purpose is not None and kind not in _KINDS[purpose]:
-        able = ", ".join(sorted(_KINDS[purpose]))
+        supported = ", ".join(sorted(_KINDS[purpose]))
         raise UsageError(
-            f"cannot use an {kind} key for {purpose}", f"{purpose} supports {able}", "choose another --for"
+            f"cannot use an {kind} key for {purpose}", f"{purpose} supports {supported}", "choose another --for"
         )
     halves = ("private", "public") if kind in PAIRED else ("secret",)
-    tells = any(name.rpartition(".")[2] in USES for name in named or ())
-    uses = {} if purpose is None and tells else _USES[purpose or _DEFAULTS.get(kind, Purpose.SIGN)]
-    found = {half: dict.fromkeys(uses.get(half, ()), True) for half in halves}
+    names_a_use = any(name.rpartition(".")[2] in USES for name in named or ())
+    uses = {} if purpose is None and names_a_use else _USES[purpose or _DEFAULTS.get(kind, Purpose.SIGN)]
+    attributes = {half: dict.fromkeys(uses.get(half, ()), True) for half in halves}
     for name, value in (named or {}).items():
         half, attribute = _half_and_attribute(name, halves)
-        found[half][attribute] = value
-    return found
+        attributes[half][attribute] = value
+    return attributes
 
 
 def attributes_of_half(half: str, named: Mapping[str, bool]) -> dict[str, bool]:
@@ -127,34 +135,36 @@ def attributes_of_half(half: str, named: Mapping[str, bool]) -> dict[str, bool]:
     Raises:
         UsageError: An attribute belongs to the other half, or this half cannot have it.
     """
-    found = {}
+    attributes = {}
     for name, value in named.items():
-        of, _, attribute = name.rpartition(".")
-        if of not in ("", half):
+        named_half, _, attribute = name.rpartition(".")
+        if named_half not in ("", half):
             raise UsageError(
-                f"--attr {name}", f"the imported key is a {half} key, not a {of} one", f"--attr {attribute}=BOOL"
+                f"--attr {name}",
+                f"the imported key is a {half} key, not a {named_half} one",
+                f"--attr {attribute}=BOOL",
             )
         if half == "public" and attribute in _HIDDEN:
             raise UsageError(f"--attr {name}", "public keys do not have this attribute", "omit it")
-        found[f"{half}.{attribute}"] = value
-    return found
+        attributes[f"{half}.{attribute}"] = value
+    return attributes
 
 
-def check_extractable(told: Mapping[str, bool], *, extractable: bool) -> None:
+def check_extractable(named: Mapping[str, bool], *, extractable: bool) -> None:
     """Reject contradictory options.
 
     Raises:
         UsageError: Both `--extractable` and `--attr extractable=false` were given.
     """
-    if extractable and told.get("extractable") is False:
+    if extractable and named.get("extractable") is False:
         raise UsageError("--extractable", "it contradicts --attr extractable=false", "give only one of the two")
 
 
 def with_secret_defaults(named: Mapping[str, bool], *, extractable: bool) -> dict[str, bool]:
     """Return the named attributes, with the defaults of a secret key for those that are missing."""
-    told = {name.rpartition(".")[2] for name in named}
-    usual = {"sensitive": True, "extractable": extractable}
-    return {**{name: value for name, value in usual.items() if name not in told}, **named}
+    attribute_names = {name.rpartition(".")[2] for name in named}
+    defaults = {"sensitive": True, "extractable": extractable}
+    return {**{name: value for name, value in defaults.items() if name not in attribute_names}, **named}
 
 
 def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterator[str]:
@@ -166,8 +176,8 @@ def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterat
             if half != HALVES[object_class] and (half or object_class is ObjectClass.PUBLIC):
                 continue
             if (attribute in key.attributes) is not value:
-                asked = f"{attribute}={str(value).lower()}"
-                yield f"{key.identity}: the PKCS#11 library did not apply {asked}"
+                setting = f"{attribute}={str(value).lower()}"
+                yield f"{key.identity}: the PKCS#11 library did not apply {setting}"
             elif (attribute, value) == ("sensitive", False):
                 yield f"{key.identity} is not sensitive: anyone with the user's PIN can read its value"
 
@@ -178,7 +188,7 @@ def parse_attributes(words: Iterable[str], also_settable: Collection[str] = ()) 
     Raises:
         UsageError: The value is not a boolean, or the attribute cannot be set.
     """
-    found = {}
+    attributes = {}
     for word in words:
         name, _, value = word.lower().partition("=")
         if value not in ("true", "false", "1", "0"):
@@ -187,15 +197,17 @@ def parse_attributes(words: Iterable[str], also_settable: Collection[str] = ()) 
         if attribute not in (*_SETTABLE, *also_settable):
             from difflib import get_close_matches
 
-            near = get_close_matches(attribute, _SETTABLE, 1)
+            similar = get_close_matches(attribute, _SETTABLE, 1)
             why = "this attribute cannot be set"
             if attribute == "trusted":
                 why = "only an admin can set it, with key set once the key exists"
             raise UsageError(
-                f"--attr {word}", why, f"did you mean {near[0]}?" if near else f"choose from: {', '.join(_SETTABLE)}"
+                f"--attr {word}",
+                why,
+                f"did you mean {similar[0]}?" if similar else f"choose from: {', '.join(_SETTABLE)}",
             )
-        found[name.removeprefix("cka_").replace("-", "_")] = value in ("true", "1")
-    return found
+        attributes[name.removeprefix("cka_").replace("-", "_")] = value in ("true", "1")
+    return attributes
 
 
 def _half_and_attribute(name: str, halves: tuple[str, ...]) -> tuple[str, str]:

@@ -1,7 +1,8 @@
-"""How a token's library is set up on its host, and which of its slots is a cluster's.
+"""Describes how CloudHSM's PKCS#11 library is set up on a host, and finds the slot of one cluster.
 
-AWS does not document how the slots of several clusters are numbered or named. So the library gets a private
-configuration with only the wanted cluster, and must then have exactly one slot.
+The library can be configured for several clusters, but AWS does not document how their slots are numbered or named. A
+login to the wrong one would count towards locking a user. So hsmctl starts the library with a private configuration
+that has only the wanted cluster, and then expects exactly one slot.
 """
 
 from __future__ import annotations
@@ -22,17 +23,18 @@ class LibrarySetup:
     """A token, with what the configuration of CloudHSM's library and AWS say about it."""
 
     replica: Replica
-    """With the address of its library."""
+    """The token, with the address of its library."""
     private_configuration: str = ""
     """The library's configuration without the other clusters; empty if it has no others."""
     checks_availability: bool = False
+    """Whether the key availability check is on, which allows only keys that two HSMs have."""
     stores_certificates: bool = True
     hsms: int | None = None
-    """The cluster's ACTIVE and DEGRADED HSMs; None if AWS was not asked or did not answer."""
+    """The number of the cluster's ACTIVE and DEGRADED HSMs; None if AWS was not asked or did not answer."""
 
     @property
     def refuses_every_key(self) -> bool:
-        """Return whether the key availability check is on, and the cluster is known to have too few HSMs for it."""
+        """Whether the key availability check is on, and the cluster is known to have too few HSMs for it."""
         return self.checks_availability and self.hsms is not None and self.hsms < NEEDED_HSMS
 
 
@@ -69,13 +71,15 @@ def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
 
 
 def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Sequence[SlotInfo]) -> None:
-    """Refuse an entry whose slot does not exist, or is known to be another cluster's.
+    """Raise Unreachable if the slot in a token's settings is missing, or known to be another cluster's.
 
-    `slots` are those of the host's own configuration. Among them, the cluster's has the label and serial number of
-    `own`, but those may be the same for all clusters, or differ from one start to the next.
+    The cluster's slot is recognized by its label and serial number. That can be inconclusive: they may be the same for
+    all clusters, or differ from one start to the next.
 
-    Raises:
-        Unreachable: the entry is wrong.
+    Args:
+        slot_id: The slot that the settings name.
+        own: The cluster's slot under the private configuration.
+        slots: The slots under the host's own configuration.
     """
     what = f"cannot read {replica.known_cluster_id} through token {replica.name}"
     fix = "let hsmctl find the slot: " + config_unset(f"tokens.{replica.name}.slot")
@@ -83,9 +87,9 @@ def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Seque
         fix = "if the entry is for another cluster, say so: " + set_token_cluster(replica.name)
     if all(slot.slot_id != slot_id for slot in slots):
         raise Unreachable(what, f"the library has no slot {slot_id}, only: {_slots_text(slots)}", fix)
-    alike = [slot for slot in slots if (slot.label, slot.serial) == (own.label, own.serial)]
-    if alike and all(slot.slot_id != slot_id for slot in alike):
-        raise Unreachable(what, f"slot {slot_id} is another cluster's; this one has {_slots_text(alike)}", fix)
+    matching_slots = [slot for slot in slots if (slot.label, slot.serial) == (own.label, own.serial)]
+    if matching_slots and all(slot.slot_id != slot_id for slot in matching_slots):
+        raise Unreachable(what, f"slot {slot_id} is another cluster's; this one has {_slots_text(matching_slots)}", fix)
 
 
 def _slots_text(slots: Sequence[SlotInfo]) -> str:

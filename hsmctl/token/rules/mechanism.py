@@ -1,4 +1,8 @@
-"""Mechanisms: a CKM_* name without its prefix, and the parameters (PKCS#11 3.1, section 6)."""
+"""The values that describe PKCS#11 mechanisms, a token's capabilities, and the results of operations.
+
+A mechanism is named by its CKM_* constant without the prefix, and its parameters follow PKCS#11 3.1, section 6.
+`io/agent_requests.py` converts these values to and from the requests that reach the library.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,7 @@ class MechanismInfo:
     """CKM_* without its prefix, or the number in hex if hsmctl has no name for it."""
     least: int | None
     most: int | None
-    """Key sizes, in bits or bytes, depending on the mechanism."""
+    """With `least`, the range of key sizes: in bits or bytes, depending on the mechanism."""
     uses: tuple[str, ...]
 
 
@@ -87,8 +91,8 @@ class TokenFacts:
         return self.model.startswith("NSS ")
 
     def offers(self, name: str, use: str = "") -> bool:
-        """Whether the token lists a mechanism, for this use if one is given."""
-        return any(each.name == name and (not use or use in each.uses) for each in self.mechanisms)
+        """Return whether the token lists a mechanism, for this use if one is given."""
+        return any(mechanism.name == name and (not use or use in mechanism.uses) for mechanism in self.mechanisms)
 
 
 class Tried(NamedTuple):
@@ -132,7 +136,7 @@ MAKES: Mapping[KeyKind, tuple[str, ...]] = {
     KeyKind.X25519: ("EC_MONTGOMERY_KEY_PAIR_GEN", "EC_EDWARDS_KEY_PAIR_GEN"),
     KeyKind.ML_DSA: ("ML_DSA_KEY_PAIR_GEN", "CLOUDHSM_ML_DSA_KEY_PAIR_GEN"),
 }
-"""Mechanisms by key type; a token needs one of them to create such a key."""
+"""The mechanisms that generate each key type. A token needs one of them to create such a key."""
 KEY_WRAPS = ("CLOUDHSM_AES_KEY_WRAP_ZERO_PAD", "AES_KEY_WRAP_KWP", "AES_KEY_WRAP_PAD")
 """The names of AES key wrap with padding (RFC 5649). CloudHSM's is first: it lists standard ones and refuses them."""
 DERIVES = ("ECDH1_DERIVE", "HKDF_DERIVE", "SP800_108_COUNTER_KDF", "CLOUDHSM_SP800_108_COUNTER_KDF")
@@ -142,9 +146,14 @@ GENERATES = tuple(dict.fromkeys(name for names in MAKES.values() for name in nam
 
 
 def explain_missing(facts: TokenFacts, wanted: Sequence[str], instead: Sequence[str]) -> str:
-    """Explain which of the needed mechanisms the token lacks, and which alternatives it has."""
+    """Explain which needed mechanisms the token lacks or rejects, and which alternatives it has.
+
+    Args:
+        wanted: The mechanisms of which the operation needs one.
+        instead: The mechanisms to mention as alternatives, if the token lists them.
+    """
     wanted = [name for name in wanted if name.startswith("CLOUDHSM_") == facts.is_cloudhsm] or wanted
-    named = [name for name in wanted if facts.offers(name)]
-    lacks = f"it lists {' and '.join(named)} but rejects it" if named else f"it has no {' or '.join(wanted)}"
-    others = [name for name in instead if facts.offers(name) and name not in wanted]
-    return f"{lacks}; it has {', '.join(others) or 'no alternative'}"
+    listed = [name for name in wanted if facts.offers(name)]
+    problem = f"it lists {' and '.join(listed)} but rejects it" if listed else f"it has no {' or '.join(wanted)}"
+    alternatives = [name for name in instead if facts.offers(name) and name not in wanted]
+    return f"{problem}; it has {', '.join(alternatives) or 'no alternative'}"

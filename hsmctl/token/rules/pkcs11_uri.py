@@ -1,6 +1,7 @@
-"""PKCS#11 URIs (RFC 7512), which identify a token or an object in one line, for any bytes in its label.
+"""Parses and writes PKCS#11 URIs (RFC 7512), which name a token or an object in one line.
 
-Attributes are kept as bytes. A PIN in a URI is an error, because the URI would be written to logs.
+Values are kept as bytes, so any label can be written. Objects can share class, id and label; hsmctl tells them apart
+with an attribute of its own, `x-fingerprint`. A PIN in a URI is an error, because the URI would be written to logs.
 """
 
 from __future__ import annotations
@@ -24,17 +25,18 @@ _TYPES: Mapping[bytes, ObjectClass] = {
     b"public": ObjectClass.PUBLIC,
     b"secret-key": ObjectClass.SECRET,
 }
-_NAMES = {object_class: name.decode() for name, object_class in _TYPES.items()}
-_PATH = (
+_TYPE_NAMES = {object_class: name.decode() for name, object_class in _TYPES.items()}
+_PATH_ATTRIBUTES = (
     *("token", "manufacturer", "serial", "model", "object", "type", "id"),
     *("library-manufacturer", "library-version", "library-description"),
     *("slot-description", "slot-id", "slot-manufacturer"),
 )
 """The path attributes (section 2.3)."""
-_QUERY = ("module-name", "module-path", "x-fingerprint")
+_QUERY_ATTRIBUTES = ("module-name", "module-path", "x-fingerprint")
 _SHARED = "shared-"
+"""The prefix of an `x-fingerprint` that several objects have."""
 _NONE = "none"
-"""Parts of `x-fingerprint`: several objects have it; the object has no fingerprint."""
+"""The `x-fingerprint` of an object that has no fingerprint."""
 _SAFE = ":[]@!$'()*+,=&"
 """Characters that need no encoding in a value, beside letters, digits and `_.-~` (section 2.3: pk11-path-chars)."""
 _PLAIN = re.compile(rb"[\w.~-]*")
@@ -55,7 +57,7 @@ class Uri:
     slot_id: int | None = None
     module_path: bytes | None = None
     fingerprint: str = ""
-    """What `fingerprints_for_uris` wrote; an attribute of hsmctl for objects that share class, id and label."""
+    """The value of `x-fingerprint`, from `fingerprints_for_uris`; empty if the URI has none."""
 
     @classmethod
     def parse(cls, text: str) -> Uri:
@@ -69,33 +71,36 @@ class Uri:
                 f"invalid URI {text}", f"it must begin with {SCHEME}", "such as 'pkcs11:token=hsm1;object=db-kek'"
             )
         path, _, query = text.removeprefix(SCHEME).partition("?")
-        found = {**_attributes(path, ";", _PATH, text), **_attributes(query, "&", _QUERY, text)}
-        kind = found.get("type")
+        attributes = {
+            **_parse_attributes(path, ";", _PATH_ATTRIBUTES, text),
+            **_parse_attributes(query, "&", _QUERY_ATTRIBUTES, text),
+        }
+        kind = attributes.get("type")
         if kind is not None and kind not in _TYPES:
             raise UsageError(
                 f"invalid URI {text}", "its type is unknown", "use type=private, public, cert, data or secret-key"
             )
-        mark = found.get("x-fingerprint", b"").decode("ascii", "replace").lower()
-        if not re.fullmatch(f"({_SHARED})?({_NONE}|[0-9a-f]*)", mark):
+        fingerprint = attributes.get("x-fingerprint", b"").decode("ascii", "replace").lower()
+        if not re.fullmatch(f"({_SHARED})?({_NONE}|[0-9a-f]*)", fingerprint):
             raise UsageError(
                 f"invalid URI {text}",
                 "its x-fingerprint is not hexadecimal",
                 Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
             )
-        slot = found.get("slot-id")
+        slot = attributes.get("slot-id")
         if slot is not None and not re.fullmatch(rb"\d{1,20}", slot):
             raise UsageError(f"invalid URI {text}", "slot-id must be a number", "such as slot-id=0")
         return cls(
-            token=found.get("token"),
-            serial=found.get("serial"),
-            manufacturer=found.get("manufacturer"),
-            model=found.get("model"),
-            label=found.get("object"),
-            key_id=found.get("id"),
+            token=attributes.get("token"),
+            serial=attributes.get("serial"),
+            manufacturer=attributes.get("manufacturer"),
+            model=attributes.get("model"),
+            label=attributes.get("object"),
+            key_id=attributes.get("id"),
             object_class=None if kind is None else _TYPES[kind],
             slot_id=None if slot is None else int(slot),
-            module_path=found.get("module-path"),
-            fingerprint=mark,
+            module_path=attributes.get("module-path"),
+            fingerprint=fingerprint,
         )
 
     @property
@@ -104,7 +109,7 @@ class Uri:
         return self.fingerprint.startswith(_SHARED)
 
     def fits_fingerprint(self, material: Material | None) -> bool:
-        """Whether an object with this fingerprint may be the one that the URI was printed for."""
+        """Return whether an object with this fingerprint may be the one that the URI was printed for."""
         wanted = self.fingerprint.removeprefix(_SHARED)
         if wanted == _NONE:
             return material is None
@@ -113,10 +118,10 @@ class Uri:
     @property
     def names_token(self) -> bool:
         """Whether the URI identifies a token."""
-        return any(each is not None for each in (self.token, self.serial, self.slot_id))
+        return any(value is not None for value in (self.token, self.serial, self.slot_id))
 
     def __str__(self) -> str:
-        """The URI with its attributes in the usual order."""
+        """Return the URI with its attributes in the usual order."""
         pairs = {
             "model": self.model,
             "manufacturer": self.manufacturer,
@@ -125,77 +130,84 @@ class Uri:
             "slot-id": None if self.slot_id is None else str(self.slot_id).encode(),
             "id": self.key_id,
             "object": self.label,
-            "type": None if self.object_class is None else _NAMES.get(self.object_class, "").encode() or None,
+            "type": None if self.object_class is None else _TYPE_NAMES.get(self.object_class, "").encode() or None,
         }
-        told = ";".join(
-            f"{name}={_encoded(value, all_of_it=name == 'id')}" for name, value in pairs.items() if value is not None
+        path = ";".join(
+            f"{name}={_percent_encode(value, every_byte=name == 'id')}"
+            for name, value in pairs.items()
+            if value is not None
         )
-        query = [f"module-path={_encoded(self.module_path)}"] if self.module_path is not None else []
+        query = [f"module-path={_percent_encode(self.module_path)}"] if self.module_path is not None else []
         query += [f"x-fingerprint={self.fingerprint}"] if self.fingerprint else []
-        return f"{SCHEME}{told}{'?' if query else ''}{'&'.join(query)}"
+        return f"{SCHEME}{path}{'?' if query else ''}{'&'.join(query)}"
 
 
 def uri_of(identity: Identity, token: str = "", fingerprint: str = "") -> str:
-    """The URI of an object, with the token's label if it is known.
+    """Return the URI of an object, with the token's label if it is given.
 
-    An empty id or label is written too: without it, the URI would match other objects. `fingerprint` comes from
-    `fingerprints_for_uris`. Built without a `Uri` object, because a listing needs one for every object.
+    An empty id or label is written too, or the URI would match other objects. `fingerprint` comes from
+    `fingerprints_for_uris`. For speed no `Uri` is built, because a listing needs a URI for every object.
     """
     object_class, key_id, label = identity
-    before, after = _around(token, object_class)
-    uri = f"{before}id={_encoded(key_id, all_of_it=True)};object={_encoded(label)}{after}"
+    before, after = _prefix_and_suffix(token, object_class)
+    uri = f"{before}id={_percent_encode(key_id, every_byte=True)};object={_percent_encode(label)}{after}"
     if fingerprint:
         return f"{uri}?x-fingerprint={fingerprint}"
     return uri
 
 
 @lru_cache(maxsize=64)
-def _around(token: str, object_class: ObjectClass) -> tuple[str, str]:
-    """What a URI has before the id and after the label."""
-    kind = _NAMES.get(object_class)
-    return SCHEME + (f"token={_encoded(token.encode())};" if token else ""), f";type={kind}" if kind else ""
+def _prefix_and_suffix(token: str, object_class: ObjectClass) -> tuple[str, str]:
+    """Return the parts of a URI before the id and after the label."""
+    kind = _TYPE_NAMES.get(object_class)
+    return SCHEME + (f"token={_percent_encode(token.encode())};" if token else ""), f";type={kind}" if kind else ""
 
 
 def pair_uri(key: Key) -> str:
-    """A URI without the object class, so that a command can take the half of a key pair that it needs."""
+    """Return a URI without the object class, so that a command can take the half of a pair that it needs."""
     return str(Uri(label=key.identity.label, key_id=key.identity.key_id))
 
 
 def uri_to_type(identity: Identity, fingerprint: str = "") -> str:
-    """The URI of an object, for a command to be typed. A very long label is left out if there is an id."""
+    """Return an object's URI for a suggested command. A very long label is left out if there is an id."""
     uri = uri_of(identity, fingerprint=fingerprint)
     if identity.key_id and len(identity.label) > LONGEST_LABEL:
-        return uri.replace(f"object={_encoded(identity.label)};", "")
+        return uri.replace(f"object={_percent_encode(identity.label)};", "")
     return uri
 
 
 def fingerprints_for_uris(keys: Iterable[Key]) -> Mapping[tuple[Identity, Material | None], str]:
-    """The `x-fingerprint` that each of a token's objects needs in its URI, by identity and fingerprint.
+    """Return the `x-fingerprint` that each ambiguous object needs, by identity and fingerprint.
 
-    Objects whose class, id and label are unique need none. If objects have equal fingerprints too, the URI says that
-    they are shared, and names none of them. So does that of an object whose class a URI cannot express.
-    Equal objects of different owners are told apart by the user that logs in.
+    Objects whose class, id and label are unique need none. If their fingerprints are equal too, the value is marked as
+    shared, and the URI then selects none of them. The same holds for an object whose class a URI cannot express. Equal
+    objects of different owners are told apart by the user that logs in.
     """
     keys = tuple(keys)
-    named = Counter(key.identity for key in keys)
-    shared = {identity for identity, count in named.items() if count > 1 or identity.object_class not in _NAMES}
-    unclear = Counter((key.identity, key.material, key.owner) for key in keys if shared and key.identity in shared)
-    most_last = reversed(unclear.most_common())
+    identity_counts = Counter(key.identity for key in keys)
+    shared = {
+        identity for identity, count in identity_counts.items() if count > 1 or identity.object_class not in _TYPE_NAMES
+    }
+    ambiguous_counts = Counter(
+        (key.identity, key.material, key.owner) for key in keys if shared and key.identity in shared
+    )
+    most_common_last = reversed(ambiguous_counts.most_common())
     return {
-        (identity, material): (_SHARED if count > 1 or identity.object_class not in _NAMES else "")
+        (identity, material): (_SHARED if count > 1 or identity.object_class not in _TYPE_NAMES else "")
         + (material.digest.hex()[:16] if material else _NONE)
-        for (identity, material, _), count in most_last
+        for (identity, material, _), count in most_common_last
     }
 
 
 def exact_uris(keys: Iterable[Key]) -> Callable[[Key], str]:
-    """A function that returns the URI of each of these objects, so that it matches no other."""
-    marks = fingerprints_for_uris(keys)
-    return lambda key: uri_of(key.identity, fingerprint=marks.get((key.identity, key.material), ""))
+    """Return a function that gives each of these objects a URI that matches no other."""
+    fingerprints = fingerprints_for_uris(keys)
+    return lambda key: uri_of(key.identity, fingerprint=fingerprints.get((key.identity, key.material), ""))
 
 
-def _attributes(part: str, separator: str, known: Sequence[str], text: str) -> dict[str, bytes]:
-    found: dict[str, bytes] = {}
+def _parse_attributes(part: str, separator: str, allowed: Sequence[str], text: str) -> dict[str, bytes]:
+    """Parse the path or the query of a URI. `text` is the whole URI, for errors."""
+    attributes: dict[str, bytes] = {}
     for pair in filter(None, part.split(separator)):
         name, equals, value = pair.partition("=")
         if name in ("pin-value", "pin-source"):
@@ -206,16 +218,16 @@ def _attributes(part: str, separator: str, known: Sequence[str], text: str) -> d
             )
         # Section 2.3 allows vendor attributes. An unknown one is refused, because the URI would match more than
         # intended.
-        if name not in known or not equals or name in found:
-            why = "it is given twice" if name in found else "it is not a PKCS#11 URI attribute"
-            raise UsageError(f"invalid URI {text}", f"{name or pair}: {why}", f"choose from: {', '.join(known)}")
-        found[name] = unquote_to_bytes(value.encode(errors="surrogateescape"))
-    return found
+        if name not in allowed or not equals or name in attributes:
+            why = "it is given twice" if name in attributes else "it is not a PKCS#11 URI attribute"
+            raise UsageError(f"invalid URI {text}", f"{name or pair}: {why}", f"choose from: {', '.join(allowed)}")
+        attributes[name] = unquote_to_bytes(value.encode(errors="surrogateescape"))
+    return attributes
 
 
-def _encoded(value: bytes, *, all_of_it: bool = False) -> str:
+def _percent_encode(value: bytes, *, every_byte: bool = False) -> str:
     """Percent-encode a value; for ids every byte is encoded, as is usual."""
-    if all_of_it:
+    if every_byte:
         if value:
             return "%" + value.hex("%").upper()
         return ""

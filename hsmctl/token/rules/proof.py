@@ -1,7 +1,12 @@
-"""Proofs by challenge: a key's input, which keys may be used, and what the results prove.
+"""Decides which keys a deep sync check may use, and makes the results of that use comparable.
 
-HSMs log every use of a key and may count it. So outside the lab a key is used for a proof only if the operator's
-patterns include it and nothing known about it forbids that. Functions that need a cryptographic library are passed in.
+To prove that two *replicas* (HSMs or tokens) hold the same secret or private key, each uses the key on the same
+challenge. The result is the key's *proof*, usually a digest that can be compared directly. ECDSA signatures are random,
+so they are verified against a public key first, and replaced by a digest of that public key.
+
+HSMs log every use of a key and may count it. So outside the lab, hsmctl's emulation, a key is used only if the setting
+`deep_allow` includes it and nothing known about it forbids that. Functions that need a cryptographic library are passed
+in.
 """
 
 from __future__ import annotations
@@ -21,7 +26,7 @@ from hsmctl.token.rules.replica import Inventory, Reading, Replica, inventories_
 
 NONCE_BYTES = 32
 USED = (ProofKind.DIGEST, ProofKind.SIGNATURE)
-"""Results for which a key was used; the others are public values or empty."""
+"""The kinds of proof for which a key was used. The others are public values or empty."""
 USES_PER_SECOND = 20.0
 """Maximum uses of one replica's keys in a second, outside the lab."""
 
@@ -31,9 +36,9 @@ class ProofPermission:
     """Which keys may be used for proofs."""
 
     everything: bool = False
-    """True in the lab."""
+    """Whether every key may be used, as in the lab."""
     patterns: tuple[str, ...] = ()
-    """Labels, with `*` and `?`."""
+    """The allowed labels, which may contain the wildcards `*` and `?`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,11 +52,12 @@ class Certified:
 
 
 Certify = Callable[[bytes], Certified]
-"""Reads a certificate, DER."""
+"""A function that reads a DER certificate."""
 Fits = Callable[[str, bytes, bytes, bytes], bool]
-"""Whether a digest has this ECDSA signature: arguments are curve, public point, digest, and r and s as in PKCS#11."""
+"""A function that verifies an ECDSA signature. It takes the curve, the public point, the digest, and r and s as PKCS#11
+writes them."""
 Spread = Callable[[Callable[[Inventory], tuple[Key, ...]], Iterable[Inventory]], Iterable[tuple[Key, ...]]]
-"""Works like `map`, perhaps with threads."""
+"""A function like `map`, which may use threads."""
 
 
 def challenge(nonce: bytes, identity: Identity) -> bytes:
@@ -73,28 +79,34 @@ def refusals(
     certify: Certify,
     without_quorum: Container[Identity] = (),
 ) -> Mapping[Identity, str]:
-    """Return the keys that must not be used, and why. A reason against one applies to all with its identity.
+    """Return the keys that must not be used, each with the reason.
 
-    The inventory must include certificates. On CloudHSM only keys that are known to be `without_quorum` are used.
+    A reason against one key applies to all with its identity. The inventory must include certificates, so that the keys
+    of CAs are recognized.
+
+    Args:
+        without_quorum: The keys that are known to need no quorum approval. On CloudHSM, only these are used.
     """
     if permission.everything:
         return {}
     authorities = [key.identity for key in inventory.keys if _is_authority(key, certify)]
-    known = {identity.key_id for identity in authorities} | {identity.label for identity in authorities}
-    certified = known - {b""}
-    found = {}
+    authority_names = {identity.key_id for identity in authorities} | {identity.label for identity in authorities}
+    ca_names = authority_names - {b""}
+    reasons = {}
     for key in inventory.keys:
         if key.identity.object_class in _CLASSES:
-            authority = key.identity.key_id in certified or key.identity.label in certified
-            guarded = "cloudhsm" in replica.address and key.identity not in without_quorum
-            objections = _reasons_against(key, inventory.user, permission, authority=authority, guarded=guarded)
+            is_ca_key = key.identity.key_id in ca_names or key.identity.label in ca_names
+            may_need_quorum = "cloudhsm" in replica.address and key.identity not in without_quorum
+            objections = _reasons_against(
+                key, inventory.user, permission, is_ca_key=is_ca_key, may_need_quorum=may_need_quorum
+            )
             if why := next((why for applies, why in objections if applies), None):
-                found[key.identity] = why
-    return found
+                reasons[key.identity] = why
+    return reasons
 
 
 def refused(inventory: Inventory, why: Mapping[Identity, str]) -> Inventory:
-    """Return the inventory, with the reason added to each key that was not used."""
+    """Return the inventory in which each key listed in `why` has an empty proof with that reason."""
     return replace(
         inventory,
         keys=tuple(
@@ -114,23 +126,26 @@ def verify_signatures(
     """
     readings = tuple(readings)
     inventories = inventories_of(readings)
-    settling = _SignatureVerification(nonce, fits, _public_halves(inventories, certify))
-    verified = list(spread(lambda inventory: tuple(map(settling.verify, inventory.keys)), inventories))
-    settled = iter(
-        replace(inventory, keys=tuple(map(settling.conclude, keys)))
+    verification = _SignatureVerification(nonce, fits, _public_halves(inventories, certify))
+    verified = list(spread(lambda inventory: tuple(map(verification.verify, inventory.keys)), inventories))
+    final_inventories = iter(
+        replace(inventory, keys=tuple(map(verification.conclude, keys)))
         for inventory, keys in zip(inventories, verified, strict=True)
     )
     return tuple(
-        replace(reading, outcome=Ok(next(settled))) if isinstance(reading.outcome, Ok) else reading
+        replace(reading, outcome=Ok(next(final_inventories))) if isinstance(reading.outcome, Ok) else reading
         for reading in readings
     )
 
 
 def verify_ahead(inventory: Inventory, nonce: bytes, fits: Fits, certify: Certify) -> None:
-    """Verify in advance with a replica's own public keys; `fits` must cache its results for `verify_signatures`."""
-    settling = _SignatureVerification(nonce, fits, _public_halves([inventory], certify))
+    """Verify a replica's signatures with its own public keys, only to fill the cache of `fits`.
+
+    `verify_signatures` then finds most results ready.
+    """
+    verification = _SignatureVerification(nonce, fits, _public_halves([inventory], certify))
     for key in inventory.keys:
-        settling.verify(key)
+        verification.verify(key)
 
 
 _CLASSES: Mapping[ObjectClass, int] = {ObjectClass.PRIVATE: 3, ObjectClass.SECRET: 4}
@@ -139,15 +154,15 @@ _OTHER_USES = frozenset(("encrypt", "decrypt", "sign", "derive"))
 
 
 def _reasons_against(
-    key: Key, user: str, permission: ProofPermission, *, authority: bool, guarded: bool
+    key: Key, user: str, permission: ProofPermission, *, is_ca_key: bool, may_need_quorum: bool
 ) -> Iterable[tuple[bool, str]]:
     """Yield the possible reasons against using a key, and whether each applies."""
     label = text(key.identity.label)
     yield user.lower() == "kmsuser" or is_kms_label(label), "it belongs to kmsuser"
     yield not any(fnmatchcase(label, pattern) for pattern in permission.patterns), "it is not listed in deep_allow"
-    yield guarded, "it may require a quorum, which only cloudhsm-cli on a client host can report"
+    yield may_need_quorum, "it may require a quorum, which only cloudhsm-cli on a client host can report"
     yield "trusted" in key.attributes, "it is trusted"
-    yield authority, "it has a CA certificate"
+    yield is_ca_key, "it has a CA certificate"
     wraps = [use for use in ("wrap", "unwrap") if use in key.attributes]
     yield bool(wraps) and not _OTHER_USES & key.attributes, f"it can only {' and '.join(wraps)}"
 
@@ -157,40 +172,45 @@ def _is_authority(key: Key, certify: Certify) -> bool:
 
 
 _Halves = Mapping[tuple[bytes | None, bytes | None], Sequence[bytes]]
-"""Public points by id and label, by id alone, and by label alone."""
+"""The public EC points under each of three keys: `(id, label)`, `(id, None)` and `(None, label)`."""
 _MOST_GUESSES = 20
-"""How many public keys are tried for a key that nothing joins to one; each takes a millisecond."""
+"""The most public keys to try for a private key that cannot be matched with one. Each takes a millisecond."""
 
 
 def _public_halves(inventories: Sequence[Inventory], certify: Certify) -> _Halves:
-    """Return all public points in the inventories."""
+    """Index the public points of all inventories by the id and label of the keys they may belong to."""
     halves: dict[tuple[bytes | None, bytes | None], dict[bytes, None]] = {}
     for inventory in inventories:
         for key in inventory.keys:
             if key.proof is not None and (point := _point(key, certify)):
-                for name in _match_keys(key.identity):
+                for name in _lookup_names(key.identity):
                     halves.setdefault(name, {})[point] = None
-    named = set(halves)
+    indexed_names = set(halves)
     for inventory in inventories:
-        for private, public in _differently_named(inventory, named):
+        for private, public in _pairs_with_other_names(inventory, indexed_names):
             if point := _point(public, certify):
-                halves.setdefault(_match_keys(private.identity)[0], {})[point] = None
+                halves.setdefault(_lookup_names(private.identity)[0], {})[point] = None
     return {name: tuple(points) for name, points in halves.items()}
 
 
-def _differently_named(inventory: Inventory, named: Container[object]) -> list[tuple[Key, Key]]:
-    """Return the keys that signed and whose id and label no public key has, each with its possible public keys."""
-    signed = (
+def _pairs_with_other_names(inventory: Inventory, named: Container[object]) -> list[tuple[Key, Key]]:
+    """Return (private key, possible public key) for each signing key whose name has no public point.
+
+    Args:
+        named: The id and label combinations under which a public point is known.
+    """
+    signing_keys = (
         key for key in inventory.keys if key.proof and key.proof.kind is ProofKind.SIGNATURE and any(key.identity[1:])
     )
-    wanted = {key.identity for key in signed if not any(name in named for name in _match_keys(key.identity))}
-    groups = group_pairs(inventory.keys) if wanted else []
-    alone = [each.key for each in groups if each.key.proof and each.key.proof.kind is ProofKind.PUBLIC]
+    unmatched = {key.identity for key in signing_keys if not any(name in named for name in _lookup_names(key.identity))}
+    groups = group_pairs(inventory.keys) if unmatched else []
+    unpaired = [group.key for group in groups if group.key.proof and group.key.proof.kind is ProofKind.PUBLIC]
     return [
         (key, half)
         for key, public, _ in groups
-        if key.identity in wanted
-        for half in public or islice((each for each in alone if may_be_pair(key, each)), _MOST_GUESSES)
+        if key.identity in unmatched
+        for half in public
+        or islice((candidate for candidate in unpaired if may_be_pair(key, candidate)), _MOST_GUESSES)
     ]
 
 
@@ -204,8 +224,11 @@ def _point(key: Key, certify: Certify) -> bytes | None:
     return None
 
 
-def _match_keys(identity: Identity) -> list[tuple[bytes | None, bytes | None]]:
-    """Return the values that match the halves of a pair, most specific first; an empty id or label matches none."""
+def _lookup_names(identity: Identity) -> list[tuple[bytes | None, bytes | None]]:
+    """Return the id and label combinations under which to look for a key's other half, best first.
+
+    An empty id or label matches nothing.
+    """
     key_id = identity.key_id or None
     label = identity.label or None
     return [name for name in dict.fromkeys([(key_id, label), (key_id, None), (None, label)]) if any(name)]
@@ -218,7 +241,7 @@ class _SignatureVerification:
         self._nonce = nonce
         self._fits = fits
         self._halves = halves
-        self._fitted: set[Identity] = set()
+        self._verified: set[Identity] = set()
 
     def verify(self, key: Key) -> Key:
         """Replace the signature by a digest if it matches a public key that may be its own."""
@@ -229,29 +252,33 @@ class _SignatureVerification:
             digest = hashlib.new(fitting_hash(key.curve), digest).digest()
         for point in self._candidates(key.identity):
             if self._fits(key.curve, point, digest, key.proof.value):
-                self._fitted.add(key.identity)
+                self._verified.add(key.identity)
                 return self._with_digest_proof(key, key.proof, point)
         return key
 
     def conclude(self, key: Key) -> Key:
-        """Decide what is left after the signatures of all replicas were tried."""
+        """Return the key with its final proof, after the signatures of all replicas were tried.
+
+        A signature that failed where another replica's was verified becomes a digest that differs. One that was
+        verified nowhere leaves the key unproven. Public values are dropped.
+        """
         if key.proof is None or key.proof.kind is ProofKind.DIGEST:
             return key
         match key.proof:
             case Proof(kind=ProofKind.PUBLIC | ProofKind.CERTIFICATE):
                 return key.answering(None)
-            case Proof(kind=ProofKind.SIGNATURE, value=signature) as proof if key.identity in self._fitted:
+            case Proof(kind=ProofKind.SIGNATURE, value=signature) as proof if key.identity in self._verified:
                 return self._with_digest_proof(key, proof, signature)
             case Proof(kind=ProofKind.SIGNATURE):
-                seen = (
+                reason = (
                     "its signature matches no public key" if self._candidates(key.identity) else "it has no public key"
                 )
-                return key.answering(Proof(ProofKind.NONE, reason=f"{seen} on any HSM or token"))
+                return key.answering(Proof(ProofKind.NONE, reason=f"{reason} on any HSM or token"))
         return key
 
     def _candidates(self, identity: Identity) -> list[bytes]:
         """Return the public points that may belong to a private key, the most likely first."""
-        return list(dict.fromkeys(point for name in _match_keys(identity) for point in self._halves.get(name, ())))
+        return list(dict.fromkeys(point for name in _lookup_names(identity) for point in self._halves.get(name, ())))
 
     def _with_digest_proof(self, key: Key, proof: Proof, output: bytes) -> Key:
         digest = hmac.digest(self._nonce, output, "sha256")

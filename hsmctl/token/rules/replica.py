@@ -1,4 +1,9 @@
-"""Replica, Inventory, Reading."""
+"""The values that say where keys are read, and what was read there.
+
+A `Replica` is one place where keys can be listed separately: a PKCS#11 token, a whole CloudHSM cluster (its library
+shows it as one token), or a single HSM of the lab, hsmctl's emulation. An `Inventory` is the list of its objects, and a
+`Reading` is a replica with its inventory or its error. An *entry* is a token's table in the settings.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.token.rules.key import Key, ObjectClass
 
 CLI_ADDRESS = "cloudhsm-cli"
-"""The address of a cluster that is reached through a client host alone, without a token."""
+"""The address of a cluster that is reached only through cloudhsm-cli on a client host, without PKCS#11."""
 _KEY_CLASSES = (ObjectClass.SECRET, ObjectClass.PRIVATE, ObjectClass.PUBLIC)
 LIBRARY_FILE = "libcloudhsm_pkcs11.so"
 IMPLIED_ADDRESS = f"clients:{LIBRARY_FILE}"
@@ -32,7 +37,7 @@ class Replica:
     cluster_id: str = ""
     """The id of its cluster, whose users it shares; empty for a token with its own users."""
     absent: str = ""
-    """Why it cannot be read yet, for example because the HSM is being created. It counts as unreadable."""
+    """Why it cannot be read yet, for example because the HSM is being created; empty if it can be read."""
     hsm_type: str = ""
     """The CloudHSM type, such as `hsm2m.medium`, which sets the capacity; empty for other tokens."""
     expected_cluster: str = field(default="", compare=False)
@@ -42,27 +47,27 @@ class Replica:
 
     @classmethod
     def through_cli(cls, cluster_id: str, user: str) -> Replica:
-        """Return a cluster without a token, for what cloudhsm-cli does alone."""
+        """Return the replica of a cluster that is reached through cloudhsm-cli alone."""
         return cls(name=cluster_id, address=CLI_ADDRESS, cluster_id=cluster_id, user=user)
 
     @classmethod
     def implied(cls, cluster_id: str) -> Replica:
-        """Return the token that a cluster has without an entry: CloudHSM's library on a client host that serves it."""
+        """Return the token of a cluster that has no entry: CloudHSM's library on one of its client hosts."""
         return cls(name=cluster_id, address=IMPLIED_ADDRESS, cluster_id=cluster_id)
 
     @property
     def known_cluster_id(self) -> str:
-        """Return the cluster that it belongs to, or is expected to; empty if there is none."""
+        """The cluster that the replica belongs to or is expected to; empty if there is none."""
         return self.cluster_id or self.expected_cluster
 
     @property
     def is_implied(self) -> bool:
-        """Return whether it is the token that a cluster has without an entry."""
+        """Whether this is the token of a cluster that has no entry."""
         return self.address == IMPLIED_ADDRESS
 
     @property
     def is_cli_only(self) -> bool:
-        """Return whether it is a cluster that is reached through cloudhsm-cli alone."""
+        """Whether this is a cluster that is reached through cloudhsm-cli alone."""
         return self.address == CLI_ADDRESS
 
     def __str__(self) -> str:
@@ -71,7 +76,7 @@ class Replica:
 
     @property
     def is_single_hsm(self) -> bool:
-        """Return whether it is one HSM of a cluster, as only a lab offers; CloudHSM's library shows all as one."""
+        """Whether this is one HSM of a cluster, which only a lab offers."""
         return self.address.startswith("tls:")
 
     def lasting(self, serial: str) -> str:
@@ -94,33 +99,33 @@ class Inventory:
     unreadable: tuple[str, ...] = ()
     """The library's error for each object that it found and refused to read."""
     keys_by_user: Mapping[str, tuple[Key, ...]] = field(default_factory=dict, compare=False)
-    """If `keys` joins what several crypto users see: what each of them sees, `user` first."""
+    """The objects that each crypto user sees, `user` first, if `keys` merges the listings of several."""
 
     @property
     def by_user(self) -> Mapping[str, tuple[Key, ...]]:
-        """Return what each user sees, by its name in lower case."""
+        """The objects that each user sees, by the user's name in lower case."""
         return self.keys_by_user or {self.user.lower(): self.keys}
 
     @property
     def users(self) -> tuple[str, ...]:
-        """Return the users whose keys it has, in lower case."""
+        """The users whose keys are listed, in lower case."""
         return tuple(self.by_user)
 
     @property
     def key_count(self) -> int:
-        """Count its keys as AWS does: without certificates and data objects."""
+        """The number of listed keys as AWS counts them: without certificates and data objects."""
         return sum(key.identity.object_class in _KEY_CLASSES for key in self.keys)
 
     @property
     def total_keys(self) -> int | None:
-        """Return `total` without certificates and data objects."""
+        """The value of `total`, less the certificates and data objects that were listed."""
         if self.total is None:
             return None
         return self.total - len(self.keys) + self.key_count
 
     @property
     def gap(self) -> str:
-        """Return how many objects could not be read, and why; empty if all were."""
+        """A sentence that says how many objects could not be read, and why; empty if all were read."""
         if not self.unreadable:
             return ""
         return f"{counted(len(self.unreadable), 'object')} could not be read ({self.unreadable[0]})"
@@ -135,7 +140,7 @@ class Reading:
 
     @property
     def was_refused(self) -> bool:
-        """Return whether the replica answered and refused access."""
+        """Whether the replica answered and refused access."""
         return isinstance(self.outcome, Failed) and isinstance(self.outcome.error, Denied)
 
 

@@ -1,7 +1,8 @@
-"""Explanations of PKCS#11 return values: the meaning, the probable cause on CloudHSM, and the next step.
+"""Explains PKCS#11 return values (CKR_*): the meaning, the probable cause on CloudHSM, and the next step.
 
-Meanings follow PKCS#11 3.2, section 5.1; causes follow the CloudHSM user guide (PKCS#11 library: APIs, attributes,
-mechanisms, known issues, retries). A cause that the guide does not give is marked "probably".
+`hsmctl explain` prints these, and the errors of tokens take their hints from here. Meanings follow PKCS#11 3.2, section
+5.1. Causes follow the CloudHSM user guide (PKCS#11 library: APIs, attributes, mechanisms, known issues, retries); a
+cause that the guide does not give is marked "probably".
 """
 
 from __future__ import annotations
@@ -165,6 +166,7 @@ OPERATION_NOT_VALIDATED|The operation is not part of the token's validation, suc
 TOKEN_NOT_INITIALIZED|The token is not initialized.|A software token was created but has no PIN yet; a cluster is not activated.|`cluster activate`; for a software token, its own tool
 PARAMETER_SET_NOT_SUPPORTED|This parameter set is not supported.|CloudHSM supports ML-DSA-44, ML-DSA-65 and ML-DSA-87.|choose one of these with --size
 """
+"""One line for each return value: `name|meaning|cause|next step`. Backticks mark a command of `_COMMANDS`."""
 _COMMANDS = {
     command.verb: command
     for command in (
@@ -194,6 +196,7 @@ _COMMANDS = {
 
 
 def _next_step(text: str) -> str:
+    """Return the text with each command between backticks replaced by its `Command`."""
     return joined("", (_COMMANDS.get(piece, piece) for piece in text.split("`")))
 
 
@@ -202,15 +205,15 @@ CATALOGUE: Mapping[str, Ckr] = {
     f"CKR_{name}": Ckr(f"CKR_{name}", _NUMBERS[name], says, cause, _next_step(step))
     for name, says, cause, step in (line.split("|") for line in _ENTRIES.strip().splitlines())
 }
-_BY_NUMBER = {known.number: known for known in CATALOGUE.values()}
-NAMES: Mapping[int, str] = {number: known.name for number, known in _BY_NUMBER.items() if number != BUSY}
+_BY_NUMBER = {entry.number: entry for entry in CATALOGUE.values()}
+NAMES: Mapping[int, str] = {number: entry.name for number, entry in _BY_NUMBER.items() if number != BUSY}
 """The standard PKCS#11 return values, by number."""
 
 
 def meaning(name: str) -> Meaning:
     """Explain a return value. For one that is not in the catalogue, the text is derived from its name."""
-    known = CATALOGUE.get(name)
-    if known is None:
-        usual = f"PKCS#11 name: {name.removeprefix('CKR_').replace('_', ' ').lower()}"
-        return Meaning(usual, "see the SDK's log: /opt/cloudhsm/run/cloudhsm-pkcs11.log*")
-    return Meaning(f"{known.says} On CloudHSM: {known.cause}", known.next_step)
+    entry = CATALOGUE.get(name)
+    if entry is None:
+        from_name = f"PKCS#11 name: {name.removeprefix('CKR_').replace('_', ' ').lower()}"
+        return Meaning(from_name, "see the SDK's log: /opt/cloudhsm/run/cloudhsm-pkcs11.log*")
+    return Meaning(f"{entry.says} On CloudHSM: {entry.cause}", entry.next_step)

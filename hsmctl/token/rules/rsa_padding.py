@@ -1,4 +1,8 @@
-"""Reads the padding of RSA signatures and of OAEP (RFC 8017)."""
+"""Decodes RSA padding in software (RFC 8017), for two jobs that a token cannot do.
+
+`signature_forms` works out with which algorithm, hash and salt a signature was probably made, so that `key verify` can
+suggest the right options. `oaep_message` removes OAEP padding from the result of a raw RSA decryption.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from hsmctl.token.rules.mechanism import Mechanism
 
 
 class SignatureForm(NamedTuple):
-    """How an RSA signature was made."""
+    """The algorithm and parameters with which an RSA signature was made."""
 
     algorithm: str
     hash: str
@@ -27,17 +31,17 @@ class SignatureForm(NamedTuple):
 
 
 def hash_size(name: str) -> int:
-    """The length of a digest in bytes."""
+    """Return the length in bytes of the digests of this hash."""
     return len(_digest(name, b""))
 
 
 def longest_salt(bits: int, hash_name: str) -> int:
-    """The longest salt of PSS for a key of this size, in bytes."""
+    """Return the length in bytes of the longest PSS salt for a key of this size."""
     return (bits + 6) // 8 - hash_size(hash_name) - 2
 
 
 def signature_forms(modulus: int, exponent: int, signature: bytes) -> list[SignatureForm]:
-    """The forms that a signature can have, the most likely first. This never proves that it is valid."""
+    """Return the forms that a signature can have, the most likely first. This does not verify it."""
     number = pow(int.from_bytes(signature), exponent, modulus)
     bits = modulus.bit_length()
     block = number.to_bytes((bits + 7) // 8)
@@ -52,11 +56,14 @@ def signature_forms(modulus: int, exponent: int, signature: bytes) -> list[Signa
 
 
 def oaep_message(block: bytes, how: Mechanism) -> bytes | None:
-    """The message in a decrypted block; None if its padding is invalid. The time taken depends on the block."""
+    """Return the message in a decrypted block, or None if its OAEP padding is invalid.
+
+    This does not run in constant time.
+    """
     size = hash_size(how.hash)
     mgf = how.mgf or how.hash
-    seed = _unmasked(block[1 : size + 1], block[size + 1 :], mgf)
-    content = _unmasked(block[size + 1 :], seed, mgf)
+    seed = _unmask(block[1 : size + 1], block[size + 1 :], mgf)
+    content = _unmask(block[size + 1 :], seed, mgf)
     rest = content[size:].lstrip(b"\0")
     is_valid = hmac.compare_digest(block[:1] + content[:size] + rest[:1], b"\0" + _digest(how.hash, how.label) + b"\1")
     if is_valid:
@@ -65,10 +72,11 @@ def oaep_message(block: bytes, how: Mechanism) -> bytes | None:
 
 
 def _pss_form(block: bytes, bits: int, hash_name: str, mgf: str) -> SignatureForm | None:
+    """Return the PSS form of the block if it fits this hash and mask hash, otherwise None."""
     end = len(block) - hash_size(hash_name) - 1
     if end < 1:
         return None
-    content = _unmasked(block[:end], block[end:-1], mgf)
+    content = _unmask(block[:end], block[end:-1], mgf)
     first = content[0] & 0xFF >> (8 * len(block) - bits + 1)
     rest = (bytes([first]) + content[1:]).lstrip(b"\0")
     if rest[:1] == b"\1":
@@ -76,7 +84,8 @@ def _pss_form(block: bytes, bits: int, hash_name: str, mgf: str) -> SignatureFor
     return None
 
 
-def _unmasked(data: bytes, seed: bytes, mgf: str) -> bytes:
+def _unmask(data: bytes, seed: bytes, mgf: str) -> bytes:
+    """XOR the data with the MGF1 mask that the hash `mgf` derives from `seed`."""
     mask = b"".join(_digest(mgf, seed + count.to_bytes(4)) for count in range(len(data) // hash_size(mgf) + 1))
     return (int.from_bytes(data) ^ int.from_bytes(mask[: len(data)])).to_bytes(len(data))
 

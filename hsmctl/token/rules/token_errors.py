@@ -1,4 +1,8 @@
-"""Converts a token's refusal to an error whose next step fits its library: SoftHSM is not CloudHSM."""
+"""Converts a PKCS#11 return value from a token into an error of hsmctl with a fitting hint.
+
+The hints in `return_values.py` are written for CloudHSM, and would mislead on SoftHSM or another token, so they are
+replaced there. The class of a login error matters: only `PinRefused` makes hsmctl block that PIN.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +25,12 @@ class Library(Enum):
     OTHER = auto()
 
 
-_WRONG_PIN = {
+_WRONG_PIN_HINTS = {
     Library.CLOUDHSM: "check the password before you try again: five wrong attempts lock the user",
     Library.SOFTHSM: "check the password: it is the user PIN that softhsm2-util --init-token set",
     Library.OTHER: "check the password before you try again: a few wrong attempts may lock the token",
 }
-_NOT_COMPARED = {
+_OTHER_LOGIN_HINTS = {
     "CKR_PIN_LOCKED": "the user is locked; ask an admin to run: "
     + Command("user unlock", Blank("NAME"), cluster=SAME_CLUSTER),
     "CKR_PIN_EXPIRED": "the PIN has expired; ask an admin to run: "
@@ -35,7 +39,7 @@ _NOT_COMPARED = {
 }
 """The next step on CloudHSM if a login was refused for another reason than a wrong PIN."""
 _NEW_PIN = "ask the token's security officer to set a new PIN, with the token's own tool or pkcs11-tool --init-pin"
-_ELSEWHERE = {
+_NON_CLOUDHSM_HINTS = {
     "CKR_ATTRIBUTE_READ_ONLY": "the token does not allow this change; create a key with the attributes that you need",
     "CKR_KEY_UNEXTRACTABLE": "only keys that were created with --extractable can be wrapped",
     "CKR_FUNCTION_NOT_SUPPORTED": "use the token's own tool",
@@ -44,11 +48,12 @@ _ELSEWHERE = {
 }
 """The next step on other tokens than CloudHSM."""
 _ABOUT_CLOUDHSM = re.compile(r"cloudhsm|\bHSM|AWS|user guide|read/write|hsmctl (hsm|net|cluster|quorum|user|sync)")
+"""Matches a hint that makes sense only on CloudHSM."""
 _HEX_DUMP = re.compile(r"(?:[0-9A-Fa-f]{2}[ :]?){9,}|(?:[^ ] ){8,}")
 """Bytes in hex, or as single characters with spaces between them."""
-_LINES = 3
+_MOST_LINES = 3
 _LONGEST_LINE = 200
-"""How much of a library's error output an error shows."""
+"""The most characters that an error shows of one line of a library's error output."""
 _DIAGNOSIS = {
     Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
     Library.OTHER: "add -vv to see the library's output; "
@@ -58,7 +63,7 @@ _DIAGNOSIS = {
 
 
 def library_of(replica: Replica) -> Library:
-    """The kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM."""
+    """Return the kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM."""
     file = replica.address.partition("?")[0].rpartition("/")[2]
     if replica.cluster_id or "cloudhsm" in file or file.startswith("tls:"):
         return Library.CLOUDHSM
@@ -66,34 +71,43 @@ def library_of(replica: Replica) -> Library:
 
 
 def library_lines(output: str) -> list[str]:
-    """The lines of a library's error output without hex dumps, in which a tracing library prints PINs and keys."""
-    hidden = _HEX_DUMP.sub("… ", output)
-    lines = (" ".join("".join(c if c.isprintable() else " " for c in line).split()) for line in hidden.splitlines())
+    """Return the distinct lines of a library's error output, shortened and without hex dumps.
+
+    A tracing library prints PINs and keys in those dumps.
+    """
+    redacted = _HEX_DUMP.sub("… ", output)
+    lines = (" ".join("".join(c if c.isprintable() else " " for c in line).split()) for line in redacted.splitlines())
     return list(dict.fromkeys(line[:_LONGEST_LINE] for line in lines if line))
 
 
-def token_error(replica: Replica, user: str, ckr: str, what: str, said: Sequence[str] = ()) -> HsmctlError:
-    """The error for an agent's reply; `ckr` is empty if the library was not called, `said` is its error output."""
-    words = f"; its library says: {'; '.join(said[-_LINES:])}" if said else ""
+def token_error(replica: Replica, user: str, ckr: str, what: str, library_output: Sequence[str] = ()) -> HsmctlError:
+    """Return the error for a failed request to a token.
+
+    Args:
+        ckr: The name of the return value; empty if the library was not called.
+        what: The description of the failure, such as the PKCS#11 function.
+        library_output: The lines that the library wrote to standard error.
+    """
+    quoted_output = f"; its library says: {'; '.join(library_output[-_MOST_LINES:])}" if library_output else ""
     if ckr in ("", NOT_LOADED):
         hint = "check the token's module: hsmctl config check" if ckr else Command("doctor", cluster=None)
-        return Unreachable(f"no answer from {replica.name}", what + words, hint)
+        return Unreachable(f"no answer from {replica.name}", what + quoted_output, hint)
     if "_PIN_" in ckr:
         return _login_error(replica, user, ckr)
-    known = explain(ckr)
-    name = known.name if known else ckr
-    hint = _next_step(replica, name, known.next_step if known else Command("token doctor", cluster=SAME_CLUSTER))
-    if said and library_of(replica) is Library.OTHER:
+    entry = explain(ckr)
+    name = entry.name if entry else ckr
+    hint = _next_step(replica, name, entry.next_step if entry else Command("token doctor", cluster=SAME_CLUSTER))
+    if library_output and library_of(replica) is Library.OTHER:
         hint = _DIAGNOSIS[Library.OTHER]
-    return DeviceError(f"{replica.name} refused", f"{what}: {name}{words}", hint, ckr=name)
+    return DeviceError(f"{replica.name} refused", f"{what}: {name}{quoted_output}", hint, ckr=name)
 
 
 def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
     what = f"{replica.name} refused the login of {user or 'the user'}"
     library = library_of(replica)
-    if ckr in _NOT_COMPARED or not ckr.startswith("CKR_PIN_"):
+    if ckr in _OTHER_LOGIN_HINTS or not ckr.startswith("CKR_PIN_"):
         # The PIN was not compared, so it may be right and is not stored as refused.
-        hint = _NOT_COMPARED.get(ckr, _NEW_PIN) if library is Library.CLOUDHSM else _NEW_PIN
+        hint = _OTHER_LOGIN_HINTS.get(ckr, _NEW_PIN) if library is Library.CLOUDHSM else _NEW_PIN
         return Denied(what, ckr, fill_blank(hint, "NAME", user or Blank("NAME")))
     if user and library is Library.OTHER:
         return PinRefused(
@@ -102,13 +116,14 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
             "setting a user sends the PIN as USER:PASSWORD, which only CloudHSM expects; remove the user for "
             "other tokens",
         )
-    return PinRefused(what, ckr, _WRONG_PIN[library])
+    return PinRefused(what, ckr, _WRONG_PIN_HINTS[library])
 
 
 def _next_step(replica: Replica, ckr: str, on_cloudhsm: str) -> str:
+    """Return the hint for a return value on this token, given the hint that applies on CloudHSM."""
     library = library_of(replica)
     if library is Library.CLOUDHSM:
         return on_cloudhsm
     if ckr == "CKR_TOKEN_NOT_PRESENT" and library is Library.SOFTHSM:
         return "check the token's label, and SOFTHSM2_CONF: softhsm2-util --show-slots"
-    return _ELSEWHERE.get(ckr) or (_DIAGNOSIS[library] if _ABOUT_CLOUDHSM.search(on_cloudhsm) else on_cloudhsm)
+    return _NON_CLOUDHSM_HINTS.get(ckr) or (_DIAGNOSIS[library] if _ABOUT_CLOUDHSM.search(on_cloudhsm) else on_cloudhsm)

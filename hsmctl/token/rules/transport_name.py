@@ -1,4 +1,8 @@
-"""Names of transport keys, the temporary keys that wrap other keys; each is unique, and so safe to delete."""
+"""Names transport keys, and chooses the OAEP hash that is used with them.
+
+A transport key is a temporary key that wraps another key on its way into or between tokens. Each gets a random id and a
+label made from it, so that deleting it afterwards cannot hit any other key.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from typing import NamedTuple
 
 from hsmctl.token.rules.mechanism import TokenFacts
 
-_SOFTWARE = frozenset({"soft", "softtok", "sw", "nss", "kryoptic"})
+_SOFTWARE_WORDS = frozenset({"soft", "softtok", "sw", "nss", "kryoptic"})
 """Words that identify openCryptoki's soft token (model Soft or SoftTok), swtpm (model SW TPM), NSS and Kryoptic."""
 PREFIX = b"hsmctl-transport-"
 """The prefix of transport keys' labels."""
@@ -21,21 +25,24 @@ class TransportName(NamedTuple):
 
     @classmethod
     def fresh(cls) -> TransportName:
-        """A new unique name."""
+        """Return a new unique name."""
         return cls.of(secrets.token_bytes(16))
 
     @classmethod
     def of(cls, key_id: bytes) -> TransportName:
-        """The name with this id."""
+        """Return the name of the transport key with this id."""
         return cls(PREFIX + key_id.hex().encode(), key_id)
 
 
 def oaep_hash(*tokens: TokenFacts) -> str:
-    """The hash for RSA-OAEP that all of these tokens support; SoftHSM supports only SHA-1."""
+    """Return a hash for RSA-OAEP that all these tokens support.
+
+    That is SHA-1 if one is a software token, because SoftHSM supports no other.
+    """
     return "sha1" if any(is_software(facts) for facts in tokens) else "sha256"
 
 
 def is_software(facts: TokenFacts) -> bool:
-    """Whether the token describes itself as software."""
-    said = f"{facts.manufacturer} {facts.model} {facts.library}".lower()
-    return "softhsm" in said or not _SOFTWARE.isdisjoint(said.split())
+    """Return whether the token describes itself as a software token."""
+    description = f"{facts.manufacturer} {facts.model} {facts.library}".lower()
+    return "softhsm" in description or not _SOFTWARE_WORDS.isdisjoint(description.split())
