@@ -1,4 +1,8 @@
-"""Formats times, counts and names: short in tables, complete in details."""
+"""Formats times, counts and names for the messages, tables and screens of every area.
+
+Key labels and other names come from outside, and can be very long or contain control characters. The functions here
+shorten and escape them, or quote them for a shell.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 
 _LABEL = 64
 _WORD = 480
-"""Longer than any URI with a label that CloudHSM accepts (127 bytes)."""
+"""The length above which a word is cut. It exceeds any URI with a label that CloudHSM accepts (127 bytes)."""
 
 
 def duration(span: timedelta) -> str:
@@ -85,7 +89,7 @@ def brief(label: str) -> str:
 
 
 def some(names: Sequence[str]) -> str:
-    """Return the first three names, and how many more there are."""
+    """List the first three names and say how many more there are: `a, b, c and 2 more`."""
     return printable(", ".join(map(brief, names[:3]))) + (f" and {len(names) - 3:,} more" if names[3:] else "")
 
 
@@ -139,12 +143,14 @@ def _in_dollar_quotes(char: str) -> str:
 
 
 def lasting(time: timedelta) -> str:
-    """Format a length of time: `0.4 s`, `12 s`, `5 min`, `1 h 20 min`."""
+    """Format a length of time more precisely than `duration` does: `0.4 s`, `12 s`, `5 min`, `1 h 20 min`."""
     seconds = time.total_seconds()
     if seconds < 60:
         if seconds >= 1 or not seconds:
             return f"{seconds:.0f} s"
         return f"{seconds:.1f} s"
     minutes = round(seconds / 60)
-    hours, left = divmod(minutes, 60)
-    return " ".join(part for part in (f"{hours} h" if hours else "", f"{left} min" if left else "") if part)
+    hours, extra_minutes = divmod(minutes, 60)
+    return " ".join(
+        part for part in (f"{hours} h" if hours else "", f"{extra_minutes} min" if extra_minutes else "") if part
+    )
