@@ -10,6 +10,7 @@ import json
 from typing import TextIO
 
 Data = object
+"""The `data` of an answer: any JSON value."""
 
 
 class SetupError(Exception):
@@ -21,12 +22,12 @@ class CommandError(Exception):
 
 
 def answer_text(code: int, data: Data) -> str:
-    """The printed answer of a command."""
+    """Format a command's answer as cloudhsm-cli prints it; `code` is 0 for success and 1 for failure."""
     return json.dumps({"error_code": code, "data": data}, indent=2) + "\n"
 
 
 def setup_error_text(error: SetupError) -> str:
-    """The printed message of an error before the command."""
+    """Format an error that occurred before the command could run."""
     return f"Error: {json.dumps(str(error))}\n"
 
 

@@ -1,6 +1,9 @@
-"""`python -m hsmctl.lab.client.cloudhsm_cli ROOT WORDS…`: the emulated cloudhsm-cli of an installation below ROOT.
+"""`python -m hsmctl.lab.client.cloudhsm_cli ROOT WORDS…`: the lab's emulation of AWS's cloudhsm-cli.
 
-Runs one command, or a session with `interactive`, which continues after a failed command.
+ROOT is the folder of the emulated SDK installation, and WORDS is the command line. The program runs one command, or
+with `interactive` a session that continues after a failed command. Each command is parsed, passed to its function in
+`HANDLERS`, and answered in JSON. Usage errors imitate clap, the argument parser of the real tool, and a slow lab adds
+the real tool's delays.
 """
 
 from __future__ import annotations
@@ -84,10 +87,10 @@ HANDLERS: Mapping[str, Handler] = {
     "key share": key_commands.share,
     "key unshare": key_commands.unshare,
     "key replicate": key_commands.replicate,
-    **{f"key wrap {each}": crypto_commands.wrap for each in WRAPPINGS},
-    **{f"key unwrap {each}": crypto_commands.unwrap for each in WRAPPINGS},
-    **{f"crypto sign {each}": crypto_commands.sign for each in ("rsa-pkcs", "rsa-pkcs-pss", "ecdsa")},
-    **{f"crypto verify {each}": crypto_commands.verify for each in ("rsa-pkcs", "rsa-pkcs-pss", "ecdsa")},
+    **{f"key wrap {wrapping}": crypto_commands.wrap for wrapping in WRAPPINGS},
+    **{f"key unwrap {wrapping}": crypto_commands.unwrap for wrapping in WRAPPINGS},
+    **{f"crypto sign {algorithm}": crypto_commands.sign for algorithm in ("rsa-pkcs", "rsa-pkcs-pss", "ecdsa")},
+    **{f"crypto verify {algorithm}": crypto_commands.verify for algorithm in ("rsa-pkcs", "rsa-pkcs-pss", "ecdsa")},
 }
 """The handler of each command."""
 
@@ -103,10 +106,17 @@ class Tool:
         complaints: TextIO,
         dial: Dial = HsmConnection,
     ) -> None:
+        """Prepare a run.
+
+        Args:
+            prompt: The streams for input and answers.
+            complaints: The stream for errors that are not JSON answers, normally standard error.
+            dial: Opens a connection to an HSM.
+        """
         self._installation = installation
         self._environ = environ
         self._prompt = prompt
-        self._complaints = complaints
+        self._error_stream = complaints
         self._dial = dial
         self._profile = SlowProfile.read(installation.root)
 
@@ -114,45 +124,50 @@ class Tool:
         """Run a command or an interactive session; returns the exit code."""
         self._profile.wait(CLIENT_START_SECONDS)
         if words[:1] == ["interactive"]:
-            return self._interactive(words[1:])
-        session = self._session()
+            return self._run_interactive(words[1:])
+        session = self._new_session()
         if list(words) in (["--version"], ["-V"]):
             write_now(self._prompt.shown, f"cloudhsm-cli {'.'.join(map(str, session.release))}\n")
             return 0
         try:
-            return self._one(session, words)
+            return self._run_command(session, words)
         finally:
             session.close()
 
-    def _interactive(self, words: Sequence[str]) -> int:
-        session = self._session(interactive=True)
+    def _run_interactive(self, words: Sequence[str]) -> int:
+        session = self._new_session(interactive=True)
         try:
             session.cluster_id = _cluster_id(words)
             session.connect("")
         except (SetupError, UsageMessage) as error:
-            write_now(self._complaints, setup_error_text(error) if isinstance(error, SetupError) else f"{error}\n")
+            write_now(self._error_stream, setup_error_text(error) if isinstance(error, SetupError) else f"{error}\n")
             return 1
         if session.terminal_wait:
             session.close()
             return self._wait_for_terminal(session.terminal_wait)
-        while line := self._read():
+        while line := self._read_command():
             if line.strip() in ("quit", "exit"):
                 break
             if line.strip():
-                self._typed(session, line)
+                self._run_line(session, line)
         session.close()
         return 0
 
     def _wait_for_terminal(self, manner: str) -> int:
-        """Behave like a line editor whose terminal does not answer; returns the exit code."""
+        """Imitate a line editor whose terminal does not answer, and return the exit code.
+
+        Args:
+            manner: `silent` hangs without output, and `gives-up` asks for the cursor position and fails. Any other
+                value asks and hangs.
+        """
         if manner != "silent":
             write_now(self._prompt.shown, _CURSOR_QUERY)
         if manner != "gives-up":
             threading.Event().wait()
-        write_now(self._complaints, "Error: The cursor position could not be read within a normal duration\n")
+        write_now(self._error_stream, "Error: The cursor position could not be read within a normal duration\n")
         return 1
 
-    def _read(self) -> str:
+    def _read_command(self) -> str:
         """Read a command; as in the guide's examples, a line that ends with a backslash continues on the next one."""
         write_now(self._prompt.shown, PROMPT)
         line = self._prompt.typed.readline()
@@ -160,25 +175,25 @@ class Tool:
             line = f"{line.rstrip()[:-1]} {self._prompt.typed.readline()}"
         return line
 
-    def _typed(self, session: ToolSession, line: str) -> None:
+    def _run_line(self, session: ToolSession, line: str) -> None:
         try:
             words = list(split(line))
         except UsageMessage as error:
-            write_now(self._complaints, f"{error}\n")
+            write_now(self._error_stream, f"{error}\n")
         else:
-            self._one(session, words)
+            self._run_command(session, words)
 
-    def _one(self, session: ToolSession, words: Sequence[str]) -> int:
+    def _run_command(self, session: ToolSession, words: Sequence[str]) -> int:
         """Run one command; returns the exit code."""
         if not words or words[0] in ("help", "--help", "-h"):
             return self._help(words[1:])
         try:
             data = self._handle(session, parse(words))
         except UsageMessage as error:
-            write_now(self._complaints, f"{error}\n")
+            write_now(self._error_stream, f"{error}\n")
             return USAGE
         except SetupError as error:
-            write_now(self._complaints, setup_error_text(error))
+            write_now(self._error_stream, setup_error_text(error))
             return 1
         except CommandError as error:
             write_now(self._prompt.shown, answer_text(1, str(error)))
@@ -186,17 +201,17 @@ class Tool:
         write_now(self._prompt.shown, answer_text(0, as_printed_by(session.release, data)))
         return 0
 
-    def _handle(self, session: ToolSession, asked: ParsedCommand) -> Data:
+    def _handle(self, session: ToolSession, parsed: ParsedCommand) -> Data:
         """Run the handler of a command, and take as long as the command does in a slow lab."""
-        _check_page_size(asked.text("max-items"), session.largest_page)
-        command = " ".join(asked.command.path)
+        _check_page_size(parsed.text("max-items"), session.largest_page)
+        command = " ".join(parsed.command.path)
         began = time.monotonic()
         logins_before = session.logins
         data = None
         try:
-            data = HANDLERS[command](session, asked)
+            data = HANDLERS[command](session, parsed)
         finally:
-            seconds = cli_command_seconds(command, data, verbose=asked.typed("verbose"))
+            seconds = cli_command_seconds(command, data, verbose=parsed.typed("verbose"))
             self._profile.wait(seconds + LOGIN_SECONDS * (session.logins - logins_before), since=began)
         return data
 
@@ -204,11 +219,11 @@ class Tool:
         try:
             write_now(self._prompt.shown, help_for(words))
         except UsageMessage as error:
-            write_now(self._complaints, f"{error}\n")
+            write_now(self._error_stream, f"{error}\n")
             return USAGE
         return 0
 
-    def _session(self, *, interactive: bool = False) -> ToolSession:
+    def _new_session(self, *, interactive: bool = False) -> ToolSession:
         return ToolSession(
             installation=self._installation,
             environ=self._environ,

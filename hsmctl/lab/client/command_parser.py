@@ -1,6 +1,7 @@
-"""Parse the command line of the emulated cloudhsm-cli, with the error messages of clap.
+"""Parses the command line of the emulated cloudhsm-cli against the table in `command_table.py`.
 
-clap is the library that the real tool uses.
+The result is a `ParsedCommand` for the command's handler. Error messages imitate clap, the argument parser of the real
+tool.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class ParsedCommand(NamedTuple):
         return value if isinstance(value, str) else ""
 
     def many(self, name: str) -> list[str]:
-        """All values of an option."""
+        """Return all values of an option that takes several; empty if it was not given."""
         value = self.values.get(name)
         return value if isinstance(value, list) else []
 
@@ -44,8 +45,8 @@ def parse(words: Sequence[str]) -> ParsedCommand:
     path = tuple(takewhile(lambda word: not word.startswith("-"), words))
     for length in range(len(path), 0, -1):
         if command := COMMANDS.get(path[:length]):
-            return ParsedCommand(command, _values(command, words[length:]))
-    raise UsageMessage(_no_command(path))
+            return ParsedCommand(command, _parse_options(command, words[length:]))
+    raise UsageMessage(_unknown_command_message(path))
 
 
 def help_for(words: Sequence[str]) -> str:
@@ -53,62 +54,71 @@ def help_for(words: Sequence[str]) -> str:
     path = tuple(words)
     if command := COMMANDS.get(path):
         return command.help
-    below = [command for each, command in COMMANDS.items() if each[: len(path)] == path]
-    if not below:
-        raise UsageMessage(_no_command(path))
-    lines = (f"  {' '.join(command.path):<44}{command.about}" for command in below)
+    subcommands = [command for command_path, command in COMMANDS.items() if command_path[: len(path)] == path]
+    if not subcommands:
+        raise UsageMessage(_unknown_command_message(path))
+    lines = (f"  {' '.join(command.path):<44}{command.about}" for command in subcommands)
     return "\n".join(["Commands:", *lines, ""])
 
 
-def _no_command(path: tuple[str, ...]) -> str:
-    depth = next((n for n in range(len(path), 0, -1) if any(known[:n] == path[:n] for known in COMMANDS)), 0)
+def _unknown_command_message(path: tuple[str, ...]) -> str:
+    depth = next(
+        (n for n in range(len(path), 0, -1) if any(command_path[:n] == path[:n] for command_path in COMMANDS)), 0
+    )
     if depth == len(path):
-        return f"error: '{' '.join(('cloudhsm-cli', *path))}' requires a subcommand but one was not provided\n" + _MORE
-    return f"error: unrecognized subcommand '{path[depth]}'\n{_MORE}"
+        return (
+            f"error: '{' '.join(('cloudhsm-cli', *path))}' requires a subcommand but one was not provided\n"
+            + _HELP_HINT
+        )
+    return f"error: unrecognized subcommand '{path[depth]}'\n{_HELP_HINT}"
 
 
-_MORE = "\nFor more information, try '--help'."
+_HELP_HINT = "\nFor more information, try '--help'."
 
 
-def _values(command: Command, words: Sequence[str]) -> Values:
+def _parse_options(command: Command, words: Sequence[str]) -> Values:
     """Parse the options of a command."""
-    known = {option.name: option for option in command.options}
+    options_by_name = {option.name: option for option in command.options}
     rest = list(words)
     values: dict[str, str | list[str] | bool] = {}
     while rest:
         word = rest.pop(0)
         if word in ("-h", "--help"):
             raise UsageMessage(command.help)
-        option, inline = _option(command, known, word)
+        option, inline = _find_option(command, options_by_name, word)
         if option.takes in (Takes.NOTHING, Takes.WORD):
             values[option.name] = True
         elif option.takes is Takes.MANY:
-            taken = [*([inline] if inline is not None else []), *takewhile(lambda each: not each.startswith("-"), rest)]
+            taken = [
+                *([inline] if inline is not None else []),
+                *takewhile(lambda next_word: not next_word.startswith("-"), rest),
+            ]
             del rest[: len(taken) - (inline is not None)]
-            values[option.name] = [*_so_far(values, option), *taken]
+            values[option.name] = [*_earlier_values(values, option), *taken]
         else:
-            values[option.name] = _one(option, inline, rest)
-    _check(command, values)
+            values[option.name] = _take_value(option, inline, rest)
+    _check_required_options(command, values)
     return values
 
 
-def _option(command: Command, known: Mapping[str, Option], word: str) -> tuple[Option, str | None]:
+def _find_option(command: Command, options_by_name: Mapping[str, Option], word: str) -> tuple[Option, str | None]:
     """The option that a word names, and its value if given as `--option=value`."""
     name, equals, inline = word.removeprefix("--").partition("=")
     name = {"-v": "verbose"}.get(word, name)
-    option = known.get(name)
+    option = options_by_name.get(name)
     dashed = word.startswith("-")
     if option is None or dashed == (option.takes is Takes.WORD):
-        raise UsageMessage(f"error: unexpected argument '{word}' found\n\n{command.usage}\n{_MORE}")
+        raise UsageMessage(f"error: unexpected argument '{word}' found\n\n{command.usage}\n{_HELP_HINT}")
     return option, inline if equals else None
 
 
-def _so_far(values: Mapping[str, object], option: Option) -> list[str]:
+def _earlier_values(values: Mapping[str, object], option: Option) -> list[str]:
     before = values.get(option.name)
     return before if isinstance(before, list) else []
 
 
-def _one(option: Option, inline: str | None, rest: list[str]) -> str:
+def _take_value(option: Option, inline: str | None, rest: list[str]) -> str:
+    """Return an option's value: the one after `=`, or else the next word, which is removed from `rest`."""
     if inline is not None:
         value = inline
     elif rest:
@@ -116,19 +126,19 @@ def _one(option: Option, inline: str | None, rest: list[str]) -> str:
     else:
         value = None
     if value is None:
-        raise UsageMessage(f"error: a value is required for '{option.shown}' but none was supplied\n{_MORE}")
+        raise UsageMessage(f"error: a value is required for '{option.shown}' but none was supplied\n{_HELP_HINT}")
     if option.choices and value not in option.choices:
         possible = f"  [possible values: {', '.join(option.choices)}]"
-        raise UsageMessage(f"error: invalid value '{value}' for '{option.shown}'\n{possible}\n{_MORE}")
+        raise UsageMessage(f"error: invalid value '{value}' for '{option.shown}'\n{possible}\n{_HELP_HINT}")
     return value
 
 
-def _check(command: Command, values: Values) -> None:
+def _check_required_options(command: Command, values: Values) -> None:
     missing = [option.shown for option in command.options if option.required and option.name not in values]
     if missing:
-        lines = "\n".join(f"  {each}" for each in missing)
-        what = "error: the following required arguments were not provided:"
-        raise UsageMessage(f"{what}\n{lines}\n\n{command.usage}\n{_MORE}")
+        lines = "\n".join(f"  {option_text}" for option_text in missing)
+        heading = "error: the following required arguments were not provided:"
+        raise UsageMessage(f"{heading}\n{lines}\n\n{command.usage}\n{_HELP_HINT}")
 
 
 def split(line: str) -> Iterator[str]:

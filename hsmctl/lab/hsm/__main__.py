@@ -1,7 +1,8 @@
-"""`python -m hsmctl.lab.hsm FOLDER`: the process of one HSM.
+"""`python -m hsmctl.lab.hsm FOLDER`: the process of one emulated HSM.
 
-It exchanges JSON lines with the supervisor: commands on standard input, answers and events on standard output. When its
-input ends, it ends after the current call.
+The supervisor (the lab's main process) starts it and exchanges JSON lines with it: commands arrive on standard input,
+and answers and events leave on standard output. Clients connect separately, over TLS. When standard input is closed,
+the process exits after the current PKCS#11 call.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class Pipe:
         self._lock = threading.Lock()
 
     def send_event(self, message: Mapping[str, object]) -> None:
-        """Send a message; a closed connection is ignored here, because `commands` ends then."""
+        """Send an event or answer. A broken pipe is ignored, because `read_commands` then ends too."""
         with self._lock:
             try:
                 self._answers.write(json.dumps(message).encode() + b"\n")
@@ -44,7 +45,7 @@ class Pipe:
                 return
 
     def commands(self) -> Iterator[dict[str, Any]]:
-        """All commands until the supervisor closes the connection."""
+        """Yield the supervisor's commands until it closes the connection."""
         for line in self._commands:
             yield json.loads(line)
 
@@ -87,7 +88,7 @@ def _serve(node: Node, pipe: Pipe) -> None:
 def _run_command(
     hsm: Administration, listener: Listener, name: str, command: Mapping[str, Any]
 ) -> Mapping[str, object]:
-    """Run one command; returns its result or error."""
+    """Run a command that expects an answer, and return `{"ok": result}` or `{"error": message}`."""
     node = hsm.node
     try:
         match name:
@@ -109,8 +110,8 @@ def _run_command(
                 listener.apply_network_faults()
             case "counts":
                 users = [user.name for user in node.users.all()]
-                keys = {"objects": node.total(), "session_keys": node.library.session_keys}
-                return {"ok": {**keys, "users": users, "sessions": listener.connections}}
+                key_counts = {"objects": node.total(), "session_keys": node.library.session_keys}
+                return {"ok": {**key_counts, "users": users, "sessions": listener.connections}}
             case _:
                 return {"error": f"unknown command {name}"}
     except OSError as error:
@@ -118,8 +119,9 @@ def _run_command(
     return {"ok": {}}
 
 
-def _terminate(number: int, _: FrameType | None) -> None:
-    signal.signal(number, signal.SIG_IGN)
+def _terminate(signal_number: int, _: FrameType | None) -> None:
+    """Handle SIGTERM by leaving the command loop, and ignore further SIGTERMs during the shutdown."""
+    signal.signal(signal_number, signal.SIG_IGN)
     raise SystemExit
 
 

@@ -1,6 +1,9 @@
-"""The administration of one HSM: its users, policies, open quorum tokens and client connections.
+"""The administrative state of one emulated HSM: users, policies, quorum tokens and client logins.
 
-Every change is written to a file before it takes effect, and reported to the supervisor.
+The handlers of cloudhsm-cli's requests (`user_requests.py`, `policy_requests.py`, `key_requests.py`) get an
+`Administration` as their `hsm` argument. Its `node` holds the keys, in one SoftHSM token for each crypto user. Every
+change is written to a file before it takes effect, and is sent as an event to the supervisor, the lab's main process,
+which keeps the audit log.
 """
 
 from __future__ import annotations
@@ -19,8 +22,9 @@ from hsmctl.lab.hsm.quorum import Quorum, check_challenge
 from hsmctl.lab.hsm.user import User, UserRole, Verdict
 
 _BUSY_SECONDS = 10.0
+"""How long the creation of a crypto user waits for running requests to finish."""
 LOGIN_FAILED = "Login failed: the username, the role or the password is not right"
-"""UNCONFIRMED: AWS documents no example."""
+"""The message for a failed login. The wording is UNCONFIRMED: AWS documents no example."""
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
@@ -28,9 +32,11 @@ class ClientLogin:
     """The login state of one connection to an HSM."""
 
     number: int
+    """The serial number of the connection, which ties quorum tokens to it."""
     mutual: bool = False
     """Whether the client showed a certificate issued by a trust anchor."""
     user: str = ""
+    """The name of the logged-in user; empty before a login."""
     role: UserRole | None = None
     challenges: dict[str, bytes] = field(default_factory=dict)
     """Random challenges to sign, by the name of the user."""
@@ -51,7 +57,7 @@ class Administration:
         self._numbers = itertools.count(1)
 
     def new_client(self, *, mutual: bool) -> ClientLogin:
-        """The login state of a new connection."""
+        """Return the login state for a new connection; `mutual` says whether it uses mutual TLS."""
         return ClientLogin(number=next(self._numbers), mutual=mutual)
 
     def add_connection(self, client: ClientLogin, reopen: Callable[[], None]) -> None:
@@ -68,23 +74,30 @@ class Administration:
         return any(client.user == user for client in tuple(self._connections))
 
     def authenticate_client(self, client: ClientLogin, name: str, password: str, tokens: object = None) -> User:
-        """Authenticate a user, with the second factor if one is registered."""
-        verdict = self.users.authenticate(name, password)
+        """Check a user's password, and the MFA signature if MFA is on, and return the user.
+
+        Raises Refused if the user is locked or the credentials are wrong.
+
+        Args:
+            tokens: The entries of the signed MFA token file.
+        """
+        login_result = self.users.authenticate(name, password)
         user = self.users.get(name)
         role = user.role if user else UserRole.CRYPTO_USER
-        self.node.send_event({"event": "login", "user": name.lower(), "role": role, "response": verdict})
-        if verdict is Verdict.LOCKED:
-            raise Refused(verdict, f"{name} is locked on {self.node.record.place.hsm_id}")
-        if verdict is not Verdict.OK or user is None:
+        self.node.send_event({"event": "login", "user": name.lower(), "role": role, "response": login_result})
+        if login_result is Verdict.LOCKED:
+            raise Refused(login_result, f"{name} is locked on {self.node.record.place.hsm_id}")
+        if login_result is not Verdict.OK or user is None:
             raise Refused(Verdict.INCORRECT, LOGIN_FAILED)
         if user.mfa:
             check_challenge(user.public_key, client.challenges.pop(user.name, None), tokens)
         return user
 
     def log_in_crypto_user(self, client: ClientLogin, name: str, password: str, tokens: object) -> tuple[int, str]:
-        """Log a crypto user in; returns the slot and internal PIN of its token.
+        """Log a crypto user in, and return the slot and internal PIN of the user's SoftHSM token.
 
-        `tokens` are the signatures for the second factor.
+        Args:
+            tokens: The entries of the signed MFA token file.
         """
         user = self.authenticate_client(client, name, password, tokens)
         if user.role is not UserRole.CRYPTO_USER:
@@ -140,7 +153,7 @@ class Administration:
         self.on_policy_change()
 
     def log_user_change(self, what: str, user: User) -> None:
-        """Record a change of a user in the audit log."""
+        """Record a change of a user in the audit log; `what` names the action, such as "create user"."""
         self.node.send_event({"event": "user", "what": what, "user": user.name, "role": user.role})
 
     def log_key_change(self, client: ClientLogin, what: str, *names: str) -> None:

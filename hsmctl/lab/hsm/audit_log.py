@@ -1,7 +1,9 @@
-"""The audit logs of the HSMs as CloudHSM delivers them: one stream for each HSM, numbered without gaps.
+"""Writes the audit logs of the emulated HSMs in the format that CloudHSM delivers to CloudWatch Logs.
 
-Entries follow the user guide (interpreting audit logs). As in CloudHSM, operations that use a key are not logged.
-Certificate storage has a stream of its own, which is named after the cluster and holds JSON.
+The supervisor (the lab's main process) passes the events of each HSM process to `AuditTrail`, and the emulated
+CloudWatch Logs reads the entries back. Each HSM has one stream, numbered without gaps; an `HsmPlace` gives the ids of
+the HSM and its cluster. Entries follow the user guide (interpreting audit logs), so operations that use a key are not
+logged. Certificate storage has its own stream, which is named after the cluster and holds JSON.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ _CRYPTO_USER = "CN_CRYPTO_USER (1)"
 _ADMIN = "CN_CRYPTO_OFFICER (2)"
 _APPLIANCE = "CN_APPLIANCE_USER (5)"
 _UNACTIVATED = "CN_CRYPTO_PRE_OFFICER (6)"
-_TYPES: Mapping[str, str] = {
+_USER_TYPES: Mapping[str, str] = {
     UserRole.CRYPTO_USER: _CRYPTO_USER,
     UserRole.ADMIN: _ADMIN,
     UserRole.APPLIANCE: _APPLIANCE,
@@ -35,10 +37,10 @@ _TYPES: Mapping[str, str] = {
 }
 _THIS_BOOT = "Reboot counter : 0x1"
 _EARLIER_BOOT = "Reboot counter : 0x0"
-"""Marks the entries that are dated back. They are numbered by themselves, so that no period of the log has a gap."""
+"""Marks backdated entries. They have their own sequence numbers, so no period of the log has a gap."""
 _DAY = 86_400
 _SERVICE_SESSION = 0x1004001
-"""The session of what no user does."""
+"""The session handle of entries that no user caused."""
 _USER_OPCODES = ("CN_CREATE_USER", "CN_CREATE_CO", "CN_CREATE_APPLIANCE_USER", "CN_DELETE_USER", "CN_CHANGE_PSWD")
 _SUCCESS = "0:HSM Return: SUCCESS"
 _RESPONSES: Mapping[str, str] = {
@@ -79,7 +81,7 @@ class HsmLogEntry:
     """One log entry."""
 
     milliseconds: int
-    """Its time, since the epoch."""
+    """The time of the entry, in milliseconds since the epoch."""
     text: str
 
 
@@ -95,12 +97,12 @@ class AuditTrail:
         """By HSM, the admin who logged in last; changes of users are logged in that admin's session."""
 
     def streams(self) -> Iterator[tuple[str, str]]:
-        """The cluster id and the stream's name of every log."""
+        """Yield the cluster id and stream name of every log."""
         for path in sorted(self._folder.glob("*/*.jsonl")):
             yield path.parent.name, path.stem
 
     def entries(self, cluster_id: str, hsm_id: str) -> list[HsmLogEntry]:
-        """The entries of an HSM's log, in the order in which they were written."""
+        """Return the entries of an HSM's log, in the order in which they were written."""
         with self._lock:
             lines = self._path(cluster_id, hsm_id).read_text().splitlines()
         return [HsmLogEntry(**json.loads(line)) for line in lines]
@@ -109,15 +111,15 @@ class AuditTrail:
         """Log the initialization of a cluster's first HSM."""
         self._append(place, _OPCODES["init"])
         self._append(place, _OPCODES["password key"])
-        self._append(place, _OPCODES["appliance user"], _user("app_user", _APPLIANCE))
+        self._append(place, _OPCODES["appliance user"], _user_details("app_user", _APPLIANCE))
         self._append(place, _OPCODES["init done"])
 
     def activated(self, place: HsmPlace, users: tuple[str, ...]) -> None:
         """Log the activation of an HSM and the creation of crypto users."""
-        self._append(place, _OPCODES["change password"], _user("admin", _UNACTIVATED))
-        self._append(place, _OPCODES["login"], _user("admin", _ADMIN), by="admin")
+        self._append(place, _OPCODES["change password"], _user_details("admin", _UNACTIVATED))
+        self._append(place, _OPCODES["login"], _user_details("admin", _ADMIN), by="admin")
         for user in users:
-            self._append(place, _OPCODES["create user"], _user(user, _CRYPTO_USER), by="admin")
+            self._append(place, _OPCODES["create user"], _user_details(user, _CRYPTO_USER), by="admin")
 
     def backed_up(self, place: HsmPlace) -> None:
         """Log a backup of the HSM."""
@@ -125,13 +127,16 @@ class AuditTrail:
         self._append(place, _OPCODES["end backup"])
 
     def seeded(self, place: HsmPlace, names: Sequence[str]) -> None:
-        """Log a key or key pair as if it had been generated a day ago."""
-        self._append(place, _generation(names), _keys(names), dated_back=True)
+        """Log one of the lab's initial keys as generated a day ago; `names` are its object files."""
+        self._append(place, _generation_opcode(names), _key_details(names), dated_back=True)
 
     def extracted(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
-        """Log that a new token key leaves for the other HSMs. It arrives there as if AWS had copied it: unlogged."""
+        """Log the export of a new token key for replication to the other HSMs.
+
+        The receiving HSMs log nothing, as if AWS had copied the key.
+        """
         for name in event["names"]:
-            self._append(place, _OPCODES["extract"], _keys([name]), by=event["user"])
+            self._append(place, _OPCODES["extract"], _key_details([name]), by=event["user"])
 
     def handle(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
         """Log an event of an HSM process, if CloudHSM logs such events."""
@@ -141,12 +146,14 @@ class AuditTrail:
                 response = _RESPONSES[event["response"]]
                 if response == _SUCCESS and event["role"] == UserRole.ADMIN:
                     self._admins[place.hsm_id] = actor
-                self._append(place, _OPCODES["login"], _user(actor, _TYPES[event["role"]]), response, by=actor)
+                self._append(
+                    place, _OPCODES["login"], _user_details(actor, _USER_TYPES[event["role"]]), response, by=actor
+                )
             case "user":
-                admin = event["what"] == "create user" and event["role"] == UserRole.ADMIN
-                head = _OPCODES["create admin" if admin else event["what"]]
+                creates_admin = event["what"] == "create user" and event["role"] == UserRole.ADMIN
+                opcode = _OPCODES["create admin" if creates_admin else event["what"]]
                 actor = self._admins.get(place.hsm_id, "")
-                self._append(place, head, _user(event["user"], _TYPES[event["role"]]), by=actor)
+                self._append(place, opcode, _user_details(event["user"], _USER_TYPES[event["role"]]), by=actor)
             case "certificate":
                 now = self._clock()
                 text = json.dumps({**event["fields"], "timestamp": int(now * 1000)})
@@ -156,15 +163,15 @@ class AuditTrail:
                 pass
             case "key":
                 if event["what"] in ("wrap", "unwrap"):  # UNCONFIRMED for SDK 5
-                    self._append(place, _OPCODES["wrapping key"], _keys(event["names"][-1:]), by=actor)
-                self._append(place, _OPCODES[event["what"]], _keys(event["names"]), by=actor)
+                    self._append(place, _OPCODES["wrapping key"], _key_details(event["names"][-1:]), by=actor)
+                self._append(place, _OPCODES[event["what"]], _key_details(event["names"]), by=actor)
             case "activated":
                 self.activated(place, ())
             case "created":
-                self._append(place, _generation(event["names"]), _keys(event["names"]), by=actor)
+                self._append(place, _generation_opcode(event["names"]), _key_details(event["names"]), by=actor)
             case "destroyed":
                 for name in event["names"]:
-                    self._append(place, _OPCODES["destroy"], _keys([name]), by=actor)
+                    self._append(place, _OPCODES["destroy"], _key_details([name]), by=actor)
 
     def _append(
         self,
@@ -184,8 +191,8 @@ class AuditTrail:
             now -= _DAY
             boot = _EARLIER_BOOT
         with self._lock:
-            number = self._number(path, boot)
-            text = _entry(boot, opcode, response).format(
+            number = self._next_sequence_number(path, boot)
+            text = _entry_header(boot, opcode, response).format(
                 time=f"{datetime.fromtimestamp(now, UTC):%m/%d/%y %H:%M:%S.%f}, usecs:{int(now * 1_000_000)}",
                 sequence=hex(number),
                 session=hex(_session_of(by)),
@@ -193,8 +200,8 @@ class AuditTrail:
             _write(path, now, text + (details or f"Log type : {_NO_LOG}"))
             self._next[path, boot] = number + 1
 
-    def _number(self, path: Path, boot: str) -> int:
-        """The sequence number of the next entry."""
+    def _next_sequence_number(self, path: Path, boot: str) -> int:
+        """Return the sequence number of a stream's next entry for this reboot counter."""
         if (path, boot) not in self._next:
             self._next[path, boot] = path.read_text().count(boot) if path.exists() else 0
         return self._next[path, boot]
@@ -213,16 +220,23 @@ def _write(path: Path, now: float, text: str) -> None:
 
 
 def session_key_request(user: str) -> tuple[str, ...]:
-    """The entries of one request of an application, with the fields time, sequence, session and key to fill in."""
+    """Return the entries for one request of an application: login, unwrap and close session.
+
+    Each is a format string with the fields `time`, `sequence` and `session`; the unwrap entry also has `key`.
+    """
     key = f"Log type : {_KEY_LOG}\nPriv/Secret Key Handle : {{key}}\nPublic Key Handle : 0"
-    steps = {"login": _user(user, _CRYPTO_USER), "unwrap": key, "close session": _user(user, _CRYPTO_USER)}
-    return tuple(_entry(_THIS_BOOT, _OPCODES[step], _SUCCESS) + details for step, details in steps.items())
+    steps = {
+        "login": _user_details(user, _CRYPTO_USER),
+        "unwrap": key,
+        "close session": _user_details(user, _CRYPTO_USER),
+    }
+    return tuple(_entry_header(_THIS_BOOT, _OPCODES[step], _SUCCESS) + details for step, details in steps.items())
 
 
 def in_second_layout(text: str) -> str:
-    """The entry in the layout that AWS's own parser knows beside that of the user guide.
+    """Convert an entry from the user guide's layout to the other one that AWS's own parser accepts.
 
-    UNCONFIRMED: which opcodes have `Key Handle`. Here it is every entry about one key that does not create it.
+    UNCONFIRMED: which opcodes have `Key Handle`. Here it is every entry about one key that does not create the key.
     """
     time, *lines = text.splitlines()
     fields = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
@@ -245,34 +259,34 @@ def in_second_layout(text: str) -> str:
 
 
 def _session_of(user: str) -> int:
-    """The session handle of a user. Its upper bits differ between users, as between the user guide's applications."""
+    """Return a user's session handle. Its upper bits vary by user, as they do by application in AWS's guide."""
     if not user:
         return _SERVICE_SESSION
     return 0x2000001 + (crc32(user.encode()) % 0x3000 << 14)
 
 
-def _entry(boot: str, opcode: str, response: str) -> str:
-    """The lines that every entry begins with, with the fields time, sequence and session to fill in."""
+def _entry_header(boot: str, opcode: str, response: str) -> str:
+    """Return the lines that begin every entry, as a format string with `time`, `sequence` and `session`."""
     return (
         f"Time: {{time}}\nSequence No : {{sequence}}\n{boot}\nCommand Type(hex) : CN_MGMT_CMD (0x0)\n"
         f"Opcode : {opcode}\nSession Handle : {{session}}\nResponse : {response}\n"
     )
 
 
-def _user(name: str, user_type: str) -> str:
+def _user_details(name: str, user_type: str) -> str:
     return f"Log type : {_USER_LOG}\nUser Name : {name}\nUser Type : {user_type}"
 
 
-def _generation(names: Sequence[str]) -> str:
-    """The opcode with which these objects were generated."""
+def _generation_opcode(names: Sequence[str]) -> str:
+    """Return the opcode that generates these object files: a single key or a key pair."""
     return _OPCODES["generate pair" if len(names) > 1 else "generate key"]
 
 
-def _keys(names: Sequence[str]) -> str:
-    """The handles of a key or key pair; they equal the key-references of cloudhsm-cli."""
-    first, second = ([_handle(name) for name in names] + [0])[:2]
+def _key_details(names: Sequence[str]) -> str:
+    """Return an entry's lines for a key or key pair. The handles equal cloudhsm-cli's key references."""
+    first, second = ([_key_handle(name) for name in names] + [0])[:2]
     return f"Log type : {_KEY_LOG}\nPriv/Secret Key Handle : {first}\nPublic Key Handle : {second}"
 
 
-def _handle(name: str) -> int:
+def _key_handle(name: str) -> int:
     return int(reference(name), 16)

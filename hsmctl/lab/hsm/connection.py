@@ -1,6 +1,8 @@
-"""One client connection to an HSM: the agent's PKCS#11 operations, and those of cloudhsm-cli.
+"""Answers the requests of one client connection to an emulated HSM.
 
-Requests are tracked, so that the PKCS#11 module can be restarted between them.
+`listener.py` creates a `ClientConnection` for each TLS connection. The base class answers PKCS#11 requests in the
+protocol of hsmctl's agent, the program that loads a PKCS#11 library; this class adds the requests of the emulated
+cloudhsm-cli. PKCS#11 requests hold the restart lock, so that SoftHSM is restarted only between them.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ OPERATIONS: Mapping[str, user_requests.Operation] = {
 
 
 _REQUEST_LIMIT = 64 * 1024
-"""Maximum bytes of a request before the login: enough for a certificate chain, which is then refused in words."""
+"""The size limit of a request before login. A certificate chain fits, and so gets a readable refusal."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -48,6 +50,7 @@ class ClientConnection(Conversation):
             )
 
     def _answered(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
+        """Pass a request to a handler for cloudhsm-cli, or else to the base class as a PKCS#11 request."""
         op, args = request.get("op"), request.get("args")
         if self._greeted and isinstance(args, dict):
             if op in OPERATIONS or op == "sign out":
@@ -61,7 +64,10 @@ class ClientConnection(Conversation):
             yield from super().answer(request)
 
     def reopen(self) -> None:
-        """Open the session again after a restart of the module; the lock is held and no request is running."""
+        """Reopen the PKCS#11 session after SoftHSM was restarted.
+
+        The caller holds the module lock, and no request is running.
+        """
         if self._session:
             self._session = self.module.open(self._session.slot_id)
 
@@ -70,27 +76,27 @@ class ClientConnection(Conversation):
         self.hsm.remove_connection(self.client)
         super().close()
 
-    def _answer_cli(self, number: object, op: str, args: Mapping[str, Any]) -> dict[str, object]:
+    def _answer_cli(self, request_id: object, op: str, args: Mapping[str, Any]) -> dict[str, object]:
         try:
             if op == "sign out":
-                ok = self._log_out()
+                result = self._log_out()
             else:
-                ok = user_requests.run_operation(OPERATIONS[op], self.hsm, self.client, args)
+                result = user_requests.run_operation(OPERATIONS[op], self.hsm, self.client, args)
         except Refused as refused:
-            return refused.reply(number)
+            return refused.reply(request_id)
         if self.client.user:
             self.limit = LIMIT  # larger requests, such as certificates, are allowed after the login
-        return {"id": number, "ok": ok}
+        return {"id": request_id, "ok": result}
 
-    def _answer_listing(self, number: object, args: Mapping[str, Any]) -> Iterator[dict[str, object]]:
+    def _answer_listing(self, request_id: object, args: Mapping[str, Any]) -> Iterator[dict[str, object]]:
         """Answer a key listing in batches."""
         if not self.client.user:
-            yield Refused("CKR_USER_NOT_LOGGED_IN", user_requests.NOT_LOGGED_IN).reply(number)
+            yield Refused("CKR_USER_NOT_LOGGED_IN", user_requests.NOT_LOGGED_IN).reply(request_id)
             return
-        *batches, last = key_requests.listing(self.hsm, self.client, args)
+        *batches, last_batch = key_requests.listing(self.hsm, self.client, args)
         for batch in batches:
-            yield {"id": number, "ok": batch, "more": True}
-        yield {"id": number, "ok": last}
+            yield {"id": request_id, "ok": batch, "more": True}
+        yield {"id": request_id, "ok": last_batch}
 
     def _log_out(self) -> Mapping[str, object]:
         """Log out and keep the connection."""

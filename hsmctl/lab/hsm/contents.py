@@ -1,6 +1,8 @@
-"""Copy the contents of an HSM (tokens, users, policies, certificate) to another HSM or into a backup.
+"""Copies the contents of an emulated HSM to a new HSM or into a backup.
 
-A running HSM makes the copy itself; otherwise its folder is read.
+The contents are its SoftHSM tokens, users, policies and certificate. `Fleet` uses this for CreateHsm and for backups. A
+running HSM is asked to make the copy itself; the folder of a stopped one is read directly. Key faults, which are damage
+that the lab injects into keys on request, are undone in the copy.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ _FILE_SECONDS = 0.0005
 _log = logging.getLogger(__name__)
 
 Running = Callable[[str], NodeProcess | None]
-"""The running process of an HSM, or None."""
+"""Returns the running process of the HSM with this id, or None."""
 UndoKeyFaults = Callable[[str, Path], None]
 """Undoes the effects of key faults in a copy of an HSM's tokens."""
 
@@ -43,7 +45,7 @@ class Contents:
         """The tokens in the last backup of each HSM."""
 
     def back_up(self, hsm_id: str, backup_id: str) -> bool:
-        """Write the contents of the HSM to the backup with this id; False if the HSM could not be read."""
+        """Write an HSM's contents to the backup with this id. Return False if the HSM cannot be read."""
         unfinished = NodeFolder(self._lab.backups / f".{backup_id}")
         shutil.rmtree(unfinished.path, ignore_errors=True)
         try:
@@ -73,13 +75,14 @@ class Contents:
     def copy(
         self, origin: str, destination: NodeFolder, seconds: float = _ANSWER_SECONDS, earlier: Path | None = None
     ) -> None:
-        """Copy tokens, users, policies and certificate without the effects of key faults.
+        """Copy tokens, users, policies and certificate, without the effects of key faults.
 
-        `seconds` is the time limit for a running HSM; `earlier` as for `copy_tokens`.
+        Raises Unreachable if the HSM is running but does not answer, and OSError if the files cannot be copied.
 
-        Raises:
-            Unreachable: the HSM is running but does not answer.
-            OSError: it cannot be copied.
+        Args:
+            origin: The id of the HSM or backup to copy.
+            seconds: The time limit for a running HSM.
+            earlier: The tokens folder of an earlier backup; unchanged files become hard links to it.
         """
         source = self._lab.node(origin)
         if process := self._running(origin):

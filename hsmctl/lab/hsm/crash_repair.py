@@ -1,6 +1,8 @@
-"""Repair the token folders of an HSM after its process was killed.
+"""Repairs the SoftHSM token folders of an emulated HSM after its process was killed.
 
-Nothing is deleted: incomplete objects are moved to quarantine.
+`Node.start` runs this before it loads SoftHSM, and logs the returned lines. No object is deleted: incomplete ones are
+moved to a quarantine folder. A token's change counter is its file `generation`, which SoftHSM locks and increases for
+each write.
 """
 
 from __future__ import annotations
@@ -34,15 +36,15 @@ def repair_tokens(tokens: Path, backups: Path, quarantine: Path) -> tuple[str, .
     Raises:
         TimeoutError: a token is locked.
     """
-    done: list[str] = []
+    log_lines: list[str] = []
     for token in sorted(path for path in tokens.iterdir() if path.is_dir()):
         with locked(token) as counter:
-            done += _repair_counter(token, counter)
-            done += _repair_token(token, backups / f"{token.name}.object")
-            done += _quarantine_incomplete(token, quarantine / token.name)
-            done += _delete_leftovers(token)
+            log_lines += _repair_counter(token, counter)
+            log_lines += _repair_token(token, backups / f"{token.name}.object")
+            log_lines += _quarantine_incomplete(token, quarantine / token.name)
+            log_lines += _delete_leftovers(token)
             add_lock_files(token)
-    return tuple(done)
+    return tuple(log_lines)
 
 
 def quarantine_incomplete_pairs(token: Path, names: Iterable[str], token_key: bytes, quarantine: Path) -> Iterator[str]:
@@ -54,7 +56,11 @@ def quarantine_incomplete_pairs(token: Path, names: Iterable[str], token_key: by
 
 
 def _repair_counter(token: Path, counter: FileIO) -> Iterator[str]:
-    """Restore a damaged change counter, through the descriptor that locks it: closing another releases the lock."""
+    """Restore a damaged change counter.
+
+    This uses the descriptor that holds the lock, because closing a second descriptor of the file would release the
+    lock.
+    """
     if len(counter.read(9)) != 8:
         counter.truncate(0)
         increase_counter(counter)

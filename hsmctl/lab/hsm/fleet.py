@@ -1,6 +1,8 @@
-"""All HSM processes of one lab: create, start, stop, replace and remove them.
+"""Creates, starts, stops, replaces and removes the HSM processes of one lab.
 
-The HSMs of a lab are those that have a folder, so a restarted supervisor continues with them. A process that died is
+The supervisor (the lab's main process) has one `Fleet`, which the emulated CloudHSM API and the `hsmctl lab` commands
+call. An HSM exists as long as it has a folder, so a restarted supervisor continues with the same HSMs. `Effects` tells
+which injected faults are active, and an `HsmPlace` holds an HSM's id, cluster, zone and address. A process that died is
 restarted only by `repair`, and not while a fault keeps it stopped.
 """
 
@@ -34,7 +36,7 @@ from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 from hsmctl.lab.network.address_plan import free_address
 
 BUILDERS = 4
-"""HSMs that are started in parallel; starting one takes CPU time."""
+"""The number of HSMs that are started in parallel, which is limited because a start takes CPU time."""
 _log = logging.getLogger(__name__)
 
 
@@ -57,13 +59,13 @@ class Fleet:
         """Called with the id of a cluster after one of its HSMs is activated."""
         self.on_faulty_clone: Callable[[str, str], None] = lambda _origin, _clone: None
         """Called with both ids after an HSM was cloned from the one that the fault `clone-source` names."""
-        self.replicator = Replicator(self._folder, self._replicas, effects)
+        self.replicator = Replicator(self._folder, self._replication_targets, effects)
         self.events = ProcessEvents(
             audit=audit,
             replicator=self.replicator,
             folder=self._folder,
             siblings=self.siblings,
-            activated=self._activated,
+            activated=self._notify_activation,
         )
         self.cloner = Cloner(
             contents=self._contents, replicator=self.replicator, clones=self._program_clones, hsms=self.hsms
@@ -76,29 +78,34 @@ class Fleet:
             hsm = ManagedHsm(NodeRecord.read(folder).place, folder)
             self._hsms[hsm.place.hsm_id] = hsm
             if folder.removing.exists():
-                self._in_background(self._remove, hsm)
+                self._run_in_background(self._remove, hsm)
             else:
                 self.start_later(hsm)
 
     def hsms(self) -> tuple[ManagedHsm, ...]:
-        """All HSMs."""
+        """Return all HSMs, including those that are being created or removed."""
         with self._lock:
             return tuple(self._hsms.values())
 
     def hsm(self, hsm_id: str) -> ManagedHsm:
-        """The HSM with this id."""
+        """Return the HSM with this id. Raises Conflict if there is none, or it is being removed."""
         if not (hsm := self._hsms.get(hsm_id)) or hsm.folder.removing.exists():
             raise Conflict(f"no HSM {hsm_id}", "the lab has none with this id", "hsmctl lab status")
         return hsm
 
     def siblings(self, hsm_id: str) -> list[str]:
-        """The other HSMs of the same cluster that have tokens, so without those that are still being created."""
+        """Return the ids of the cluster's other HSMs, except those that have no tokens folder yet."""
         cluster_id = self._hsms[hsm_id].place.cluster_id
         others = [hsm for hsm in self.hsms() if hsm.place.cluster_id == cluster_id and hsm.place.hsm_id != hsm_id]
         return [hsm.place.hsm_id for hsm in others if hsm.folder.tokens.exists()]
 
     def free_address(self, zone: str, wanted: str | None = None, beside: Collection[str] = ()) -> str | None:
-        """A free address in the zone's subnet, or None; if an address is wanted, only that one."""
+        """Return a free IP address in the zone's subnet, or None if there is none.
+
+        Args:
+            wanted: If given, the only acceptable address.
+            beside: Addresses to treat as used, in addition to those of the HSMs.
+        """
         if zone not in self._zones:
             return None
         used = {*beside, *(hsm.place.address for hsm in self.hsms())}
@@ -115,21 +122,24 @@ class Fleet:
             self.start_later(hsm)
 
     def back_up(self, hsm_id: str, backup_id: str) -> bool:
-        """Write the contents of the HSM to a backup with this id; False if the HSM could not be read."""
+        """Write an HSM's contents to the backup with this id. Return False if the HSM cannot be read."""
         return self.replicator.in_order(partial(self._contents.back_up, hsm_id, backup_id)).result()
 
     def counts(self, hsm_id: str) -> Mapping[str, Any] | None:
-        """The HSM's number of `objects`, `session_keys` and `sessions`, and its `users`; None if it does not answer."""
+        """Return an HSM's `users` and its numbers of `objects`, `session_keys` and `sessions`.
+
+        Returns None if the HSM does not exist or does not answer.
+        """
         if hsm := self._hsms.get(hsm_id):
             return hsm.counts()
         return None
 
     def running(self, hsm_id: str) -> NodeProcess | None:
-        """The running process of the HSM, or None."""
+        """Return the HSM's process, or None if it is not running."""
         return hsm.running if (hsm := self._hsms.get(hsm_id)) else None
 
     def state(self, hsm_id: str) -> ProcessState:
-        """The state of the HSM's process."""
+        """Return the state of the HSM's process; a fault can make it appear to be still building."""
         if not (hsm := self._hsms.get(hsm_id)):
             return ProcessState.GONE
         return ProcessState.BUILDING if self._effects.keeps_creating() else hsm.state
@@ -149,7 +159,7 @@ class Fleet:
         """Stop the HSM and move its folder away; returns before that is done."""
         hsm = self._hsms[hsm_id]
         hsm.folder.removing.touch()
-        self._in_background(self._remove, hsm)
+        self._run_in_background(self._remove, hsm)
 
     def replace_hsm(self, hsm_id: str, place: HsmPlace) -> None:
         """Replace an HSM with a clone of it, possibly at the same address; returns before the clone runs."""
@@ -157,7 +167,7 @@ class Fleet:
         old.folder.removing.touch()  # first, so that two HSMs never have the same address
         new = self._add(place, hsm_id)
         new.reported_state = ProcessState.BUILDING
-        self._in_background(partial(self._finish_replacement, old), new)
+        self._run_in_background(partial(self._finish_replacement, old), new)
 
     def activate(self, cluster_id: str, admin: str, users: Mapping[str, str]) -> None:
         """Activate the HSMs of a cluster with this admin password, and create crypto users with their passwords.
@@ -192,7 +202,7 @@ class Fleet:
         """Start an HSM unless a fault keeps it stopped; returns before it runs."""
         if not self._effects.keeps_stopped(hsm.place.hsm_id):
             hsm.reported_state = ProcessState.BUILDING
-            self._in_background(self._start_or_create, hsm)
+            self._run_in_background(self._start_or_create, hsm)
 
     def wait_started(self, seconds: float) -> None:
         """Wait until no HSM is being created or started, at most `seconds`."""
@@ -213,27 +223,31 @@ class Fleet:
 
     def _add(self, place: HsmPlace, clone_of: str | None) -> ManagedHsm:
         """Register a new HSM and write its record."""
-        key = secrets.token_hex(TOKEN_KEY_BYTES)
+        token_key = secrets.token_hex(TOKEN_KEY_BYTES)
         if clone_of:
-            key = NodeRecord.read(self._lab.node(clone_of)).token_key
+            token_key = NodeRecord.read(self._lab.node(clone_of)).token_key
         folder = self._lab.node(place.hsm_id)
-        NodeRecord(place=place, clone_of=clone_of, token_key=key).write(folder)
+        NodeRecord(place=place, clone_of=clone_of, token_key=token_key).write(folder)
         hsm = ManagedHsm(place, folder)
         with self._lock:
             self._hsms[place.hsm_id] = hsm
         return hsm
 
-    def _replicas(self, hsm_id: str) -> list[str]:
-        """The targets of an HSM's changes: the other HSMs of its cluster and its key copies; none if it is removed."""
+    def _replication_targets(self, hsm_id: str) -> list[str]:
+        """Return the replication targets of an HSM; a removed HSM has none.
+
+        They are the cluster's other HSMs and the key copies that were made for other programs.
+        """
         hsm = self._hsms.get(hsm_id)
         if hsm:
             return [*self.siblings(hsm_id), *self._program_clones.names_in(hsm.place.cluster_id)]
         return []
 
     def _folder(self, replica: str) -> NodeFolder:
+        """Return the folder of a replication target: a program's key copy or an HSM."""
         return self._program_clones.folder(replica) or self._lab.node(replica)
 
-    def _in_background(self, task: Callable[[ManagedHsm], None], hsm: ManagedHsm) -> None:
+    def _run_in_background(self, task: Callable[[ManagedHsm], None], hsm: ManagedHsm) -> None:
         self._builders.submit(task, hsm).add_done_callback(partial(_log_failure, hsm.place.hsm_id))
 
     def _start_or_create(self, hsm: ManagedHsm) -> None:
@@ -278,7 +292,7 @@ class Fleet:
             if self._hsms.get(hsm.place.hsm_id) is hsm:
                 hsm.stop()
                 self.replicator.in_order(partial(self._move_folder, hsm)).result()
-        # Not in the thread of replication: this asks the service, which can be waiting there for a backup.
+        # Outside the replication thread: this calls the CloudHSM API, which may be waiting there for a backup.
         self.on_change(None)
 
     def _move_folder(self, hsm: ManagedHsm) -> None:
@@ -290,13 +304,13 @@ class Fleet:
         self.replicator.forget(hsm_id)
         self._effects.remove_faults(hsm_id)
 
-    def _activated(self, place: HsmPlace) -> None:
+    def _notify_activation(self, place: HsmPlace) -> None:
         # The service then backs up this HSM, so the thread that reads the HSM's answers must not wait here.
         activated = self._builders.submit(self.on_activated, place.cluster_id)
         activated.add_done_callback(partial(_log_failure, place.hsm_id))
 
 
-def _log_failure(hsm_id: str, done: Future[None]) -> None:
+def _log_failure(hsm_id: str, future: Future[None]) -> None:
     """Log a failure, because no caller waits for the result of a background task."""
-    if not done.cancelled() and (error := done.exception()):
+    if not future.cancelled() and (error := future.exception()):
         _log.error("%s: %s", hsm_id, error, exc_info=None if isinstance(error, HsmctlError) else error)

@@ -1,6 +1,7 @@
-"""The check of Client SDK 5.16 that, in FIPS mode, an ECDSA hash is as strong as the key (user guide, ki-all).
+"""Emulates the check of Client SDK 5.16 that, in FIPS mode, an ECDSA hash is as strong as the key.
 
-The lab makes it only with the fault `client-strict-hash`.
+The emulated PKCS#11 library and cloudhsm-cli apply it when they sign, but only while the lab's fault
+`client-strict-hash` is active. The source is the user guide's page of known issues (ki-all).
 """
 
 from __future__ import annotations
@@ -10,17 +11,17 @@ from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm.record import NodeRecord
 
 STRICT_HASH_FILE = "strict-hash"
-"""A file of the client that is not empty while the fault is active."""
+"""A file in the emulated client's `etc` folder, which has content while the fault is active."""
 
 
 def checks_hash_strength(folder: NodeFolder, record: NodeRecord) -> bool:
     """Return whether the check applies to the keys of this HSM."""
-    switch = Installation.below(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE
-    return record.place.mode == "FIPS" and switch.exists() and bool(switch.read_text())
+    fault_file = Installation.below(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE
+    return record.place.mode == "FIPS" and fault_file.exists() and bool(fault_file.read_text())
 
 
 def why_too_weak(digest_bytes: int, curve_bits: int) -> str:
-    """Return the SDK's message for a digest that is too short for the curve; else empty."""
+    """Return the SDK's error message if the digest is too short for the curve, or else an empty string."""
     digest_strength = digest_bytes * 4
     key_strength = min(curve_bits // 2, 256)
     if digest_strength >= key_strength:

@@ -1,7 +1,8 @@
-"""A stored key as cloudhsm-cli shows it: reference, attributes and check value (cloudhsm_cli-key-attributes).
+"""Computes what cloudhsm-cli shows of a key: its reference, attributes and check value.
 
-All are computed from the object file, whose name is the same on every HSM; PKCS#11 does not show it. `cryptography` is
-imported on first use.
+The source is the key's SoftHSM object file (`StoredObject`), whose encrypted values `token_key` decrypts. The reference
+is derived from the name of that file, which is the same on every HSM and is not visible through PKCS#11. The format
+follows the user guide (cloudhsm_cli-key-attributes). `cryptography` is imported on first use.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ Attributes = Mapping[str, str | int | bool]
 CLASSES = {CKO_PUBLIC_KEY: "public-key", CKO_PRIVATE_KEY: "private-key", CKO_SECRET_KEY: "secret-key"}
 TYPES = {CKK_RSA: "rsa", CKK_EC: "ec", 0x10: "generic-secret", 0x15: "des3", 0x1F: "aes"}
 NUMBERS = {name: number for number, name in TYPES.items()}
+"""The CKK_* number of each key type, by its name in cloudhsm-cli."""
 FLAGS: Mapping[str, int] = {
     "encrypt": 0x104,
     "decrypt": 0x105,
@@ -71,12 +73,12 @@ _CURVES = {
 
 
 def reference(name: str) -> str:
-    """The key-reference for an object file; the same on all HSMs of a cluster and its clones."""
+    """Return the key reference for an object file's name. It is the same in a cluster and all its clones."""
     return f"0x{hashlib.sha256(name.encode()).hexdigest()[:12]:0>16}"
 
 
 def quorum(stored: StoredObject, token_key: bytes) -> KeyQuorum:
-    """The quorum values of a key."""
+    """Return how many approvals managing and using the key require."""
     return KeyQuorum.of(decrypted(stored, CKA_QUORUM, token_key))
 
 
@@ -91,53 +93,59 @@ def label(stored: StoredObject, token_key: bytes) -> str:
 
 
 def attributes(stored: StoredObject, token_key: bytes) -> Attributes:
-    """All attributes of a key that cloudhsm-cli shows."""
-    kind = TYPES.get(stored.number(CKA_KEY_TYPE) or 0, "other")
-    paired = stored.number(CKA_CLASS) != CKO_SECRET_KEY
-    known = not paired or kind == "rsa" or (kind == "ec" and bool(curve_name(stored, token_key)))
-    if known:
-        if paired:
-            part = public_part(stored, token_key)
+    """Return all attributes that cloudhsm-cli shows for a key."""
+    key_type = TYPES.get(stored.number(CKA_KEY_TYPE) or 0, "other")
+    is_asymmetric = stored.number(CKA_CLASS) != CKO_SECRET_KEY
+    is_supported = not is_asymmetric or key_type == "rsa" or (key_type == "ec" and bool(curve_name(stored, token_key)))
+    if is_supported:
+        if is_asymmetric:
+            material = public_part(stored, token_key)
         else:
-            part = decrypted(stored, CKA_VALUE, token_key)
+            material = decrypted(stored, CKA_VALUE, token_key)
     else:
-        part = b""
-    if known:
-        if paired:
-            check = public_check_value(part)
+        material = b""
+    if is_supported:
+        if is_asymmetric:
+            check_value = public_check_value(material)
         else:
-            check = secret_check_value(kind, part)
+            check_value = secret_check_value(key_type, material)
     else:
-        check = b""
+        check_value = b""
     return {
-        "key-type": kind,
+        "key-type": key_type,
         "label": label(stored, token_key),
         "id": f"0x{decrypted(stored, CKA_ID, token_key).hex()}",
-        **({"check-value": f"0x{check.hex()}"} if check else {}),
+        **({"check-value": f"0x{check_value.hex()}"} if check_value else {}),
         "class": CLASSES[stored.number(CKA_CLASS) or 0],
         **{name: bool(stored.boolean(number)) for name, number in FLAGS.items()},
         # SoftHSM stores no CKA_EXTRACTABLE for public keys; cloudhsm-cli shows them as extractable.
         **({"extractable": True} if stored.number(CKA_CLASS) == CKO_PUBLIC_KEY else {}),
-        **_of_its_kind(stored, kind if known else "", part, token_key),
+        **_type_specific_attributes(stored, key_type if is_supported else "", material, token_key),
     }
 
 
-def _of_its_kind(stored: StoredObject, kind: str, part: bytes, token_key: bytes) -> dict[str, str | int]:
-    """The attributes that depend on the type; `part` is the public part of a pair or the value of a secret key."""
-    public = stored.number(CKA_CLASS) == CKO_PUBLIC_KEY
-    if kind == "rsa":
+def _type_specific_attributes(
+    stored: StoredObject, key_type: str, material: bytes, token_key: bytes
+) -> dict[str, str | int]:
+    """Return the attributes that depend on the key type.
+
+    Args:
+        material: The modulus or EC point of an asymmetric key, or the value of a secret key.
+    """
+    is_public = stored.number(CKA_CLASS) == CKO_PUBLIC_KEY
+    if key_type == "rsa":
         # The length of the HSM's internal encoding; AWS's example has 512 and 1217 to 1219 for RSA-2048.
         return {
-            "key-length-bytes": 2 * len(part) if public else 4 * len(part) + 193,
+            "key-length-bytes": 2 * len(material) if is_public else 4 * len(material) + 193,
             "public-exponent": f"0x{decrypted(stored, CKA_PUBLIC_EXPONENT, token_key).hex()}",
-            "modulus": f"0x{part.hex()}",
-            "modulus-size-bits": 8 * len(part),
+            "modulus": f"0x{material.hex()}",
+            "modulus-size-bits": 8 * len(material),
         }
-    if kind == "ec":
-        point = raw_point(part)
+    if key_type == "ec":
+        point = raw_point(material)
         return {
-            "key-length-bytes": len(point) if public else len(point) + 65,
+            "key-length-bytes": len(point) if is_public else len(point) + 65,
             "ec-point": f"0x{point.hex()}",
             "curve": _CURVES[curve_name(stored, token_key)],
         }
-    return {"key-length-bytes": len(part)}
+    return {"key-length-bytes": len(material)}

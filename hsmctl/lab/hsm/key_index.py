@@ -1,7 +1,8 @@
-"""What an HSM contributes to `key list`: a digest of its keys, and the keys by reference.
+"""Caches what one emulated HSM contributes to `cloudhsm-cli key list`.
 
-Both look at every object file. For the further pages of a listing they are kept while no token's folder or change
-counter has changed, so the time of a listing does not grow with keys × pages. Callers hold the lock of the module.
+`key_requests.py` asks for a digest of all keys and for the keys by reference, and both need every object file. The
+results are kept until a token's folder or SoftHSM's change counter changes, so the time of a paged listing does not
+grow with keys × pages. Callers must hold the HSM's module lock (`Node.lock`).
 """
 
 from __future__ import annotations
@@ -28,22 +29,26 @@ class HsmKeyIndex:
         self._keys: dict[str | None, Mapping[str, HsmKey]] = {}
 
     def digest(self, *, continued: bool = False) -> str:
-        """Digest all object files. HSMs with the same digest list the same keys, so a client asks one of them.
+        """Return a digest of all object files.
 
-        Unless a listing is `continued`, this also notices files that were overwritten by hand.
+        HSMs with the same digest list the same keys, so a client asks only one of them.
+
+        Args:
+            continued: True for a later page of a listing. Otherwise every file is checked, which also detects files
+                that were overwritten by hand.
         """
         self._forget_if_changed()
         if not self._digest or not continued:
-            whole = hashlib.sha256(self._keyring.token_key)
+            hasher = hashlib.sha256(self._keyring.token_key)
             for token in self._folders:
-                whole.update(token.name.encode() + b"".join(sorted(self._file_digests(token))))
-            if whole.hexdigest() != self._digest:
+                hasher.update(token.name.encode() + b"".join(sorted(self._file_digests(token))))
+            if hasher.hexdigest() != self._digest:
                 self._keys = {}
-            self._digest = whole.hexdigest()
+            self._digest = hasher.hexdigest()
         return self._digest
 
     def by_reference(self, user: str | None) -> Mapping[str, HsmKey]:
-        """Return the keys that a crypto user can see; all keys if None."""
+        """Return the keys that a crypto user can see, by key reference; all keys if `user` is None."""
         self._forget_if_changed()
         if None not in self._keys:
             self._keys[None] = {key.reference: key for key in self._keyring.visible(None)}
@@ -64,11 +69,14 @@ class HsmKeyIndex:
     def _file_digests(self, token: Path) -> Iterator[bytes]:
         """Yield the digest of each object file and its name; a file is read again only after a change."""
         user = token.name
-        for name, changed in change_times(token):
-            seen = self._files.get(path := f"{user}/{name}")
-            if seen is None or seen[0] != changed:
+        for name, modified_ns in change_times(token):
+            cached = self._files.get(path := f"{user}/{name}")
+            if cached is None or cached[0] != modified_ns:
                 try:
-                    seen = self._files[path] = changed, hashlib.sha256(name.encode() + read_file(token, name)).digest()
+                    cached = self._files[path] = (
+                        modified_ns,
+                        hashlib.sha256(name.encode() + read_file(token, name)).digest(),
+                    )
                 except FileNotFoundError:
                     continue
-            yield seen[1]
+            yield cached[1]

@@ -1,11 +1,15 @@
-"""The quorum values of a key, which are set when it is created (user guide, key-quorum-auth-chsm-cli)."""
+"""Stores how many approvals managing and using a key require, in the emulated HSMs.
+
+The two values are set when the key is created (user guide, key-quorum-auth-chsm-cli). SoftHSM has no such attribute, so
+they are encoded in CKA_START_DATE. `MANAGEMENT` and `USAGE` are cloudhsm-cli's names for the two key services.
+"""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
 CKA_QUORUM = 0x110
-"""CKA_START_DATE, which CloudHSM's keys do not have. Unlike a vendor's attribute, SoftHSM shows it to the library."""
+"""CKA_START_DATE, which CloudHSM's keys lack. SoftHSM would hide a vendor attribute from the library."""
 MANAGEMENT = "key-management"
 USAGE = "key-usage"
 
@@ -18,16 +22,16 @@ class KeyQuorum(NamedTuple):
 
     @classmethod
     def of(cls, stored: bytes | None) -> KeyQuorum:
-        """The values in the attribute; a real date is none."""
+        """Decode the value of CKA_QUORUM. A missing value or a real date means that no approval is needed."""
         if stored and stored.startswith(b"quorum"):
             return cls(*stored[-2:])
         return cls()
 
     @property
     def stored(self) -> bytes:
-        """The value of the attribute, as long as a date."""
+        """The encoded value for CKA_QUORUM, which has the eight bytes of a CK_DATE."""
         return b"quorum" + bytes(self)
 
     def needed(self, service: str) -> int:
-        """The approvals for an operation of a key service."""
+        """Return the number of approvals that the service MANAGEMENT or USAGE requires."""
         return self.use if service == USAGE else self.manage

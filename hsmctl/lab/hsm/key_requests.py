@@ -1,6 +1,9 @@
-"""Key operations that cloudhsm-cli requests from an HSM: list, generate, change, share and use keys.
+"""Handles the key requests that the emulated cloudhsm-cli sends to one emulated HSM.
 
-Permissions follow the user guide (cloudhsm_cli-key and its pages). Keys are named by their key-reference.
+`connection.py` finds the handler in `OPERATIONS`, and calls it with the HSM, the connection's login and the request's
+JSON arguments. A handler returns the JSON answer or raises Refused with cloudhsm-cli's message. Requests identify a key
+by its key reference; inside the HSM, its `name` is that of its SoftHSM object file. Permissions follow the user guide
+(cloudhsm_cli-key and its pages).
 """
 
 from __future__ import annotations
@@ -23,12 +26,13 @@ from hsmctl.lab.hsm.user import UserRole
 from hsmctl.lab.hsm.user_requests import USERS, Answer, Arguments, Operation
 
 BATCH = 500
+"""The number of keys in one message of a listing."""
 _INDEXED = ("label", "id", "check-value")
-_MOST_SHARERS = 7
+_MAX_SHARED_USERS = 7
 _CRYPTO_USERS = frozenset({UserRole.CRYPTO_USER})
 _ONE_WAY = {"extractable": "true", "modifiable": "true", "wrap-with-trusted": "false"}
-"""Attributes that cannot be changed to this value."""
-_FIXED = (
+"""For each attribute that can change in one direction only, the value that it cannot be set to."""
+_READ_ONLY_ATTRIBUTES = (
     "key-type",
     "class",
     "check-value",
@@ -42,21 +46,34 @@ _FIXED = (
 
 
 def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterator[Mapping[str, object]]:
-    """List the keys visible to the logged-in user, in batches, with the label only or all attributes."""
+    """Yield the keys that the logged-in user can see, in batches; an empty batch ends the listing.
+
+    `args` can narrow the keys by `having` or `references`, and asks with `full` for all attributes instead of the
+    label.
+    """
     with hsm.node.lock:
         if args.get("having"):
-            chosen = [key for key in _keys_having(hsm, args["having"]) if key.is_visible_to(_whose(client))]
+            matching_keys = [
+                key for key in _keys_having(hsm, args["having"]) if key.is_visible_to(_visibility_user(client))
+            ]
         else:
-            keys = hsm.node.listing.by_reference(_whose(client))
-            wanted = keys if args.get("references") is None else args["references"]
-            chosen = [keys[reference] for reference in wanted if reference in keys]
-    for start in range(0, len(chosen), BATCH):
-        yield {"keys": [_key_document(hsm, key, full=bool(args.get("full"))) for key in chosen[start : start + BATCH]]}
+            keys = hsm.node.listing.by_reference(_visibility_user(client))
+            references = keys if args.get("references") is None else args["references"]
+            matching_keys = [keys[reference] for reference in references if reference in keys]
+    for start in range(0, len(matching_keys), BATCH):
+        yield {
+            "keys": [
+                _key_document(hsm, key, full=bool(args.get("full"))) for key in matching_keys[start : start + BATCH]
+            ]
+        }
     yield {"keys": []}
 
 
 def _keys_having(hsm: Administration, having: Mapping[str, Any]) -> Iterator[HsmKey]:
-    """Find all users' keys with some `references`, or with a label, id and check value, which are in hex."""
+    """Find the keys of all users that match `having`.
+
+    It has either `references`, or any of `label`, `id` and `check-value` in hex.
+    """
     names = hsm.node.names
     label, key_id, check_value = (bytes.fromhex(having[name]) if name in having else None for name in _INDEXED)
 
@@ -76,39 +93,41 @@ def _digest(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
         return {"digest": hsm.node.listing.digest(continued=bool(args.get("continued")))}
 
 
-def _whose(client: ClientLogin) -> str | None:
+def _visibility_user(client: ClientLogin) -> str | None:
     """Return the user whose keys are visible; None (all keys) for an admin."""
     return None if client.role is UserRole.ADMIN else client.user
 
 
 def _key_document(hsm: Administration, key: HsmKey, *, full: bool) -> dict[str, object]:
-    key_of_tokens = hsm.node.keyring.token_key
+    """Describe a key for a listing: with `full` all attributes and quorum values, otherwise the label."""
+    token_key = hsm.node.keyring.token_key
     if full:
-        attributes: Mapping[str, object] = key_attributes.attributes(key.stored, key_of_tokens)
+        attributes: Mapping[str, object] = key_attributes.attributes(key.stored, token_key)
     else:
-        attributes = {"label": key_attributes.label(key.stored, key_of_tokens)}
-    shown: dict[str, object] = {
+        attributes = {"label": key_attributes.label(key.stored, token_key)}
+    document: dict[str, object] = {
         "reference": key.reference,
         "owner": key.owner,
         "shared": () if key.public else key.sharers,
         "attributes": attributes,
     }
     if full:
-        return {**shown, "quorum": key_attributes.quorum(key.stored, key_of_tokens)}
-    return shown
+        return {**document, "quorum": key_attributes.quorum(key.stored, token_key)}
+    return document
 
 
 def _guarded_key(hsm: Administration, key: HsmKey, service: str) -> GuardedKey:
+    """Return the key's quorum requirement for a service: how many approvals, and who may give them."""
     needed = key_attributes.quorum(key.stored, hsm.node.keyring.token_key).needed(service)
     return GuardedKey(key.reference, needed, (key.owner, *key.sharers))
 
 
-def _approve(hsm: Administration, client: ClientLogin, key: HsmKey, service: str, args: Arguments) -> None:
+def _check_approvals(hsm: Administration, client: ClientLogin, key: HsmKey, service: str, args: Arguments) -> None:
     """Check the approvals that the key's quorum value asks for, and use up the token."""
     hsm.quorum.approve(client.user, service, args.get("approval"), hsm.users, _guarded_key(hsm, key, service))
 
 
-def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _open_quorum_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     service = str(args["service"])
     with hsm.node.lock:
         key = _guarded_key(hsm, hsm.node.keyring.find(str(args["reference"]), client.user), service)
@@ -116,9 +135,12 @@ def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> An
 
 
 def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Generate a key or key pair; answered after replication to the other HSMs."""
+    """Generate or import a key or key pair, and answer after it was replicated to the other HSMs.
+
+    An import generates a key and then overwrites its value with `value`, `public` or `private` from `args`.
+    """
     keyring = hsm.node.keyring
-    wanted = args["attributes"]
+    attributes_by_class = args["attributes"]
 
     def set_attributes(names: tuple[str, ...]) -> None:
         for name in names:
@@ -135,13 +157,13 @@ def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answ
                 keyring.import_private(key, bytes.fromhex(args["private"]))
             if args.get("public"):
                 keyring.import_public(key, {part: bytes.fromhex(value) for part, value in args["public"].items()})
-            keyring.set_attributes(key, wanted.get(key.kind) or {})
+            keyring.set_attributes(key, attributes_by_class.get(key.kind) or {})
             if args.get("quorum") and not key.public:
                 keyring.set_quorum(key, KeyQuorum(*args["quorum"]))
 
     names = hsm.node.make(client.user, args, set_attributes)
-    made = [keyring.named(client.user, name) for name in names]
-    return {"references": {key.kind: key.reference for key in made}}
+    new_keys = [keyring.named(client.user, name) for name in names]
+    return {"references": {key.kind: key.reference for key in new_keys}}
 
 
 def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
@@ -166,11 +188,11 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
             key = hsm.node.keyring.owned(str(args["reference"]), client.user)
         if (name == "trusted") != (client.role is UserRole.ADMIN):
             raise Refused("", "Only an admin can set trusted, and nothing else")
-        if name in _FIXED or _ONE_WAY.get(name) == value:
+        if name in _READ_ONLY_ATTRIBUTES or _ONE_WAY.get(name) == value:
             raise Refused("", f"Attribute {name} can not be set to {value}")
         if not key.stored.boolean(key_attributes.FLAGS["modifiable"]):
             raise Refused("", "The key is not modifiable")
-        _approve(hsm, client, key, MANAGEMENT, args)
+        _check_approvals(hsm, client, key, MANAGEMENT, args)
         hsm.node.keyring.set_attributes(key, {name: value})
         hsm.node.lock.look_again()
     hsm.log_key_change(client, "modify", key.name)
@@ -178,14 +200,14 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
 
 
 def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    user = _sharer(hsm, args["username"])
+    user = _require_crypto_user(hsm, args["username"])
     with hsm.node.lock:
         key = hsm.node.keyring.owned(str(args["reference"]), client.user)
         _check_can_be_shared(key)
-        if len({*key.sharers, user}) > _MOST_SHARERS:
+        if len({*key.sharers, user}) > _MAX_SHARED_USERS:
             raise Refused("", "The key is shared with the maximum number of users")  # UNCONFIRMED wording
         if not args.get("is_new"):
-            _approve(hsm, client, key, MANAGEMENT, args)
+            _check_approvals(hsm, client, key, MANAGEMENT, args)
         for half in hsm.node.keyring.with_public_keys(key):
             hsm.node.keyring.share(half, user)
         hsm.node.lock.look_again()
@@ -197,7 +219,7 @@ def _unshare(hsm: Administration, client: ClientLogin, args: Arguments) -> Answe
     with hsm.node.lock:
         key = hsm.node.keyring.owned(str(args["reference"]), client.user)
         _check_can_be_shared(key)
-        _approve(hsm, client, key, MANAGEMENT, args)
+        _check_approvals(hsm, client, key, MANAGEMENT, args)
         for half in hsm.node.keyring.with_public_keys(key):
             hsm.node.keyring.unshare(half, str(args["username"]).lower())
         hsm.node.lock.look_again()
@@ -210,7 +232,7 @@ def _check_can_be_shared(key: HsmKey) -> None:
         raise Refused("", "Public keys can not be shared")  # UNCONFIRMED for SDK 5 (cloudhsm_mgmt_util-shareKey)
 
 
-def _sharer(hsm: Administration, name: object) -> str:
+def _require_crypto_user(hsm: Administration, name: object) -> str:
     user = hsm.users.get(str(name))
     if user is None or user.role is not UserRole.CRYPTO_USER:
         raise Refused("", "Specified user does not exist")
@@ -224,33 +246,33 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
         key = keyring.find(str(args["reference"]), client.user)
         payload = keyring.owned(str(args["payload"]), client.user) if args.get("payload") else None
     if args["action"] in ("sign", "wrap", "unwrap"):
-        for each in filter(None, (key, payload)):
-            _approve(hsm, client, each, USAGE if args["action"] == "sign" else MANAGEMENT, args)
+        for used_key in filter(None, (key, payload)):
+            _check_approvals(hsm, client, used_key, USAGE if args["action"] == "sign" else MANAGEMENT, args)
     args = {**args, "checks_hash": checks_hash_strength(hsm.node.folder, hsm.node.record)}
     result = key_use.use(key.stored, payload.stored if payload else None, args, keyring.token_key)
     if args["action"] in ("wrap", "unwrap"):
-        hsm.log_key_change(client, args["action"], *(each.name for each in (payload, key) if each))
+        hsm.log_key_change(client, args["action"], *(used_key.name for used_key in (payload, key) if used_key))
     return {"result": base64.b64encode(result).decode()}
 
 
-def _read(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _export_for_replication(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Export a key as it is stored, for a clone of this cluster (cloudhsm_cli-key-replicate)."""
     with hsm.node.lock:
         keyring = hsm.node.keyring
         reference = str(args["reference"])
         key = keyring.find(reference, None) if client.role is UserRole.ADMIN else keyring.owned(reference, client.user)
         file = base64.b64encode(serialize(key.stored)).decode()
-    return {"name": key.name, "file": file, "owner": key.owner, "shared": key.sharers, "family": _family(hsm)}
+    return {"name": key.name, "file": file, "owner": key.owner, "shared": key.sharers, "family": _clone_family_id(hsm)}
 
 
-def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _import_replicated_key(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Import a key from a clone of this cluster; only clones share the masking key."""
-    if args["family"] != _family(hsm):
+    if args["family"] != _clone_family_id(hsm):
         raise Refused("", "The clusters are not clones of each other")
     stored = parse_complete(base64.b64decode(args["file"]))
     key = HsmKey(str(args["name"]), str(args["owner"]), tuple(args["shared"]), stored)
     keyring = hsm.node.keyring
-    if _whose(client) not in (None, key.owner):
+    if _visibility_user(client) not in (None, key.owner):
         raise Refused("", "Only the owner of the key can do this")
     for name in (key.owner, *key.sharers):
         if (user := hsm.users.get(name)) is None or user.role is not UserRole.CRYPTO_USER:
@@ -269,7 +291,7 @@ def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     return {"reference": key.reference}
 
 
-def _family(hsm: Administration) -> str:
+def _clone_family_id(hsm: Administration) -> str:
     """Return an identifier that clones share, derived from their masking key without revealing it."""
     return hashlib.sha256(b"masking key of" + hsm.node.keyring.token_key).hexdigest()[:16]
 
@@ -281,10 +303,10 @@ OPERATIONS: Mapping[str, Operation] = {
     "key set": (USERS, _set_attribute),
     "key share": (_CRYPTO_USERS, _share),
     "key unshare": (_CRYPTO_USERS, _unshare),
-    "key token": (_CRYPTO_USERS, _open_token),
+    "key token": (_CRYPTO_USERS, _open_quorum_token),
     "key use": (_CRYPTO_USERS, _use),
-    "key read": (USERS, _read),
-    "key write": (USERS, _write),
+    "key read": (USERS, _export_for_replication),
+    "key write": (USERS, _import_replicated_key),
 }
 LISTING = "key list"
 """The operation that is answered in batches."""

@@ -1,7 +1,8 @@
-"""Sign, verify, wrap and unwrap for cloudhsm-cli (cloudhsm_cli-crypto, cloudhsm_cli-key-wrap).
+"""Signs, verifies, wraps and unwraps in an emulated HSM, for the commands of cloudhsm-cli.
 
-Key values are decrypted and used with `cryptography`, which only an emulated HSM can do. ECDSA signatures are r and s,
-one after the other. Other mechanisms are refused.
+`key_requests.py` calls `use` with the key's SoftHSM object file and the request's arguments. The key value is decrypted
+with `token_key` and used with `cryptography`, which only an emulated HSM can do. An ECDSA signature is r followed by s.
+Mechanisms that are not implemented here are refused (user guide: cloudhsm_cli-crypto, cloudhsm_cli-key-wrap).
 """
 
 from __future__ import annotations
@@ -29,10 +30,16 @@ _GCM_IV_BYTES = 12
 
 
 def use(key: StoredObject, payload: StoredObject | None, args: Arguments, token_key: bytes) -> bytes:
-    """Use a key for the action in `args`; returns its result."""
+    """Perform `args["action"]` with a key, and return the resulting bytes.
+
+    The action is sign, verify, wrap, unwrap, or `public`, which exports the public key as PEM.
+
+    Args:
+        payload: The key to wrap; None for the other actions.
+    """
     action = str(args["action"])
     if action == "public":
-        return _public(key, token_key)
+        return _public_key_pem(key, token_key)
     if not key.boolean(FLAGS[action]):
         raise Refused("", f"The key does not allow {action}")
     return _ACTIONS[action](key, payload, args, token_key)
@@ -45,16 +52,16 @@ def _sign(key: StoredObject, _: StoredObject | None, args: Arguments, token_key:
     algorithm = str(args["algorithm"])
     data = _signed_data(args)
     signer = private_key(key, token_key)
-    digest = _digest(args)
+    hash_algorithm = _digest(args)
     if algorithm == "ecdsa" and isinstance(signer, ec.EllipticCurvePrivateKey):
-        why = why_too_weak(digest.digest_size, signer.curve.key_size)
-        if why and (digest.name == "sha1" or args.get("checks_hash")):
-            raise Refused("", why)
-        half = (signer.curve.key_size + 7) // 8
-        r, s = decode_dss_signature(signer.sign(data, ec.ECDSA(_hashing(args))))
-        return r.to_bytes(half) + s.to_bytes(half)
+        weakness = why_too_weak(hash_algorithm.digest_size, signer.curve.key_size)
+        if weakness and (hash_algorithm.name == "sha1" or args.get("checks_hash")):
+            raise Refused("", weakness)
+        number_bytes = (signer.curve.key_size + 7) // 8
+        r, s = decode_dss_signature(signer.sign(data, ec.ECDSA(_hash_or_prehashed(args))))
+        return r.to_bytes(number_bytes) + s.to_bytes(number_bytes)
     if algorithm.startswith("rsa-pkcs") and isinstance(signer, rsa.RSAPrivateKey):
-        return signer.sign(data, _padding(args), _hashing(args))
+        return signer.sign(data, _padding(args), _hash_or_prehashed(args))
     raise Refused("", f"{algorithm} is not for keys of this type, or not emulated")
 
 
@@ -72,9 +79,9 @@ def _verify(key: StoredObject, _: StoredObject | None, args: Arguments, token_ke
     try:
         if algorithm == "ecdsa" and isinstance(verifier, ec.EllipticCurvePublicKey):
             numbers = int.from_bytes(signature[:half]), int.from_bytes(signature[half:])
-            verifier.verify(encode_dss_signature(*numbers), data, ec.ECDSA(_hashing(args)))
+            verifier.verify(encode_dss_signature(*numbers), data, ec.ECDSA(_hash_or_prehashed(args)))
         elif algorithm.startswith("rsa-pkcs") and isinstance(verifier, rsa.RSAPublicKey):
-            verifier.verify(signature, data, _padding(args), _hashing(args))
+            verifier.verify(signature, data, _padding(args), _hash_or_prehashed(args))
         else:
             raise Refused("", f"{algorithm} is not for keys of this type, or not emulated")
     except InvalidSignature as error:
@@ -92,7 +99,7 @@ def _wrap(key: StoredObject, payload: StoredObject | None, args: Arguments, toke
         raise Refused("", "The payload key can be wrapped with a trusted key only")
     if payload.number(CKA_CLASS) != CKO_SECRET_KEY:
         raise Refused("", "Wrapping private keys is not emulated")
-    secret = _secret(key, args, token_key)
+    secret = _wrapping_key_value(key, args, token_key)
     value = decrypted(payload, CKA_VALUE, token_key)
     if args["algorithm"] == "aes-zero-pad":
         return aes_key_wrap_with_padding(secret, value)
@@ -109,7 +116,7 @@ def _unwrap(key: StoredObject, _: StoredObject | None, args: Arguments, token_ke
     from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap, aes_key_unwrap_with_padding
     from cryptography.hazmat.primitives.padding import PKCS7
 
-    secret = _secret(key, args, token_key)
+    secret = _wrapping_key_value(key, args, token_key)
     try:
         data = base64.b64decode(args["data"])
         if args["algorithm"] == "aes-zero-pad":
@@ -150,13 +157,13 @@ def _aad(args: Arguments) -> bytes:
         raise Refused("", "The AAD is not hexadecimal") from error
 
 
-def _secret(key: StoredObject, args: Arguments, token_key: bytes) -> bytes:
+def _wrapping_key_value(key: StoredObject, args: Arguments, token_key: bytes) -> bytes:
     if args["algorithm"] not in _WRAPPINGS or key.number(CKA_CLASS) != CKO_SECRET_KEY:
         raise Refused("", f"Wrapping with {args['algorithm']} is not emulated")
     return decrypted(key, CKA_VALUE, token_key)
 
 
-def _public(key: StoredObject, token_key: bytes) -> bytes:
+def _public_key_pem(key: StoredObject, token_key: bytes) -> bytes:
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
     return public_key(key, token_key).public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
@@ -173,24 +180,27 @@ def _digest(args: Arguments) -> HashAlgorithm:
 
 
 def _signed_data(args: Arguments) -> bytes:
-    """Return the message or its digest, which rsa-pkcs takes in a DigestInfo (cloudhsm_cli-crypto-sign-rsa-pkcs)."""
+    """Return the message, or its digest if `is_digest` is set.
+
+    For rsa-pkcs, the digest must arrive inside a DigestInfo (cloudhsm_cli-crypto-sign-rsa-pkcs).
+    """
     from asn1crypto.algos import DigestInfo
 
     data = base64.b64decode(args["data"])
     if not args.get("is_digest"):
         return data
-    hashing = _digest(args)
-    digest = data[-hashing.digest_size :]
+    hash_algorithm = _digest(args)
+    digest = data[-hash_algorithm.digest_size :]
     expected = digest
     if args["algorithm"] == "rsa-pkcs":
-        expected = DigestInfo({"digest_algorithm": {"algorithm": hashing.name}, "digest": digest}).dump()
-    if data != expected or len(digest) != hashing.digest_size:
-        raise Refused("", f"The data is no {hashing.name} digest for {args['algorithm']}")  # UNCONFIRMED
+        expected = DigestInfo({"digest_algorithm": {"algorithm": hash_algorithm.name}, "digest": digest}).dump()
+    if data != expected or len(digest) != hash_algorithm.digest_size:
+        raise Refused("", f"The data is no {hash_algorithm.name} digest for {args['algorithm']}")  # UNCONFIRMED
     return digest
 
 
-def _hashing(args: Arguments) -> HashAlgorithm | Prehashed:
-    """Return how the data is hashed: not at all if it is the digest."""
+def _hash_or_prehashed(args: Arguments) -> HashAlgorithm | Prehashed:
+    """Return the hash argument for `cryptography`, which is `Prehashed` if the data is already a digest."""
     from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 
     digest = _digest(args)

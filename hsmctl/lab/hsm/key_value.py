@@ -1,7 +1,9 @@
-"""Read and replace the value of a stored key.
+"""Decrypts, encrypts and generates the key material in the SoftHSM object files of an emulated HSM.
 
-Follows how SoftHSM stores the parts of a key (SoftHSM.cpp, generateRSA, generateEC, generateAES) and encrypts those of
-private objects (SecureDataManager.cpp). `cryptography` is imported on first use.
+The lab uses this for what PKCS#11 does not allow: computing check values, importing keys, and giving a key another
+value as a fault. `token_key` is the AES key with which SoftHSM encrypts the byte strings of private objects
+(SecureDataManager.cpp). The parts of a key are stored as in SoftHSM.cpp (generateRSA, generateEC, generateAES).
+`cryptography` is imported on first use.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ _CKK_AES = 0x1F
 _PUBLIC_EXPONENT = 65537
 _CHECK_VALUE_BYTES = 3
 _BLOCK = 16
-_HALVES = (CKO_PUBLIC_KEY, CKO_PRIVATE_KEY)
+_PAIR_CLASSES = (CKO_PUBLIC_KEY, CKO_PRIVATE_KEY)
 _CURVES = {
     bytes.fromhex("06082a8648ce3d030107"): "SECP256R1",
     bytes.fromhex("06052b81040021"): "SECP224R1",
@@ -58,7 +60,7 @@ _CURVES = {
 
 
 def decrypted(stored: StoredObject, attribute: int, token_key: bytes) -> bytes:
-    """The decrypted value of an attribute; empty if the object does not have it."""
+    """Return the plain value of an attribute, or empty bytes if the object does not have it."""
     value = stored.attributes[attribute].value if attribute in stored.attributes else b""
     # SoftHSM does not encrypt empty values; an encrypted value has at least an initialization vector and one block.
     if not stored.boolean(CKA_PRIVATE) or len(value) < 2 * _BLOCK:
@@ -73,43 +75,42 @@ def decrypted(stored: StoredObject, attribute: int, token_key: bytes) -> bytes:
 
 
 def stored_values(stored: StoredObject, values: Values, token_key: bytes) -> dict[int, Attribute]:
-    """Values in the form in which the object stores them: encrypted if it is private."""
+    """Convert plain values to attributes of the object `stored`, encrypting them if it is private."""
     private = bool(stored.boolean(CKA_PRIVATE))
-    kept = {number: _seal(value, token_key) if private else value for number, value in values.items()}
-    return {number: Attribute(Kind.BYTES, value) for number, value in kept.items()}
+    encoded = {number: _encrypt(value, token_key) if private else value for number, value in values.items()}
+    return {number: Attribute(Kind.BYTES, value) for number, value in encoded.items()}
 
 
 def new_values(objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Values]:
-    """New values of the same type and size for keys, by object name; other objects are left out.
+    """Generate new values of the same type and size for keys, and return them by object file name.
 
-    The keys of a pair get the values of a new pair.
+    Objects that are not keys are left out. Both keys of a pair get their values from one new pair.
 
-    Raises:
-        Conflict: the lab does not support the type of a key.
+    Raises Conflict if the lab does not support the type of a key.
     """
     pairs: dict[bytes, tuple[Values, Values]] = {}
-    found: dict[str, Values] = {}
+    values_by_name: dict[str, Values] = {}
     for name, stored in objects.items():
         object_class = stored.number(CKA_CLASS)
         if object_class == CKO_SECRET_KEY:
-            found[name] = _other_secret(stored, token_key)
-        elif object_class in _HALVES:
-            same = public_part(stored, token_key)
-            if same not in pairs:
-                pairs[same] = _new_pair(stored, token_key)
-            found[name] = pairs[same][object_class == CKO_PRIVATE_KEY]
-    return found
+            values_by_name[name] = _new_secret(stored, token_key)
+        elif object_class in _PAIR_CLASSES:
+            pair_identity = public_part(stored, token_key)
+            if pair_identity not in pairs:
+                pairs[pair_identity] = _new_pair(stored, token_key)
+            values_by_name[name] = pairs[pair_identity][object_class == CKO_PRIVATE_KEY]
+    return values_by_name
 
 
 def secret_check_value(kind: str, secret: bytes) -> bytes:
-    """The CKA_CHECK_VALUE of a secret key; generic secrets have none (cloudhsm_cli-key-attributes)."""
+    """Return a secret key's CKA_CHECK_VALUE; generic secrets have none (cloudhsm_cli-key-attributes)."""
     if kind == "aes":
         return _encrypted_zeros(secret)[:_CHECK_VALUE_BYTES]
     return b""
 
 
 def public_check_value(public: bytes) -> bytes:
-    """The check value of both keys of a pair, computed from their public part (cloudhsm_cli-key-attributes)."""
+    """Return the check value of a key pair, from its modulus or EC point (cloudhsm_cli-key-attributes)."""
     return hashlib.sha1(public, usedforsecurity=False).digest()[:_CHECK_VALUE_BYTES]
 
 
@@ -122,11 +123,13 @@ def private_key(stored: StoredObject, token_key: bytes) -> rsa.RSAPrivateKey | e
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
     if stored.number(CKA_KEY_TYPE) != CKK_RSA:
-        return ec.derive_private_key(_of(stored, CKA_VALUE, token_key), _curve(stored, token_key))
-    p, q, dmp1, dmq1, iqmp = (_of(stored, number, token_key) for number in _CKA_PRIMES)
-    public = rsa.RSAPublicNumbers(*(_of(stored, each, token_key) for each in (CKA_PUBLIC_EXPONENT, CKA_MODULUS)))
-    secret = _of(stored, CKA_PRIVATE_EXPONENT, token_key)
-    return rsa.RSAPrivateNumbers(p, q, secret, dmp1, dmq1, iqmp, public).private_key()
+        return ec.derive_private_key(_integer_attribute(stored, CKA_VALUE, token_key), _curve(stored, token_key))
+    p, q, dmp1, dmq1, iqmp = (_integer_attribute(stored, number, token_key) for number in _CKA_PRIMES)
+    public = rsa.RSAPublicNumbers(
+        *(_integer_attribute(stored, attribute, token_key) for attribute in (CKA_PUBLIC_EXPONENT, CKA_MODULUS))
+    )
+    private_exponent = _integer_attribute(stored, CKA_PRIVATE_EXPONENT, token_key)
+    return rsa.RSAPrivateNumbers(p, q, private_exponent, dmp1, dmq1, iqmp, public).private_key()
 
 
 def public_key(stored: StoredObject, token_key: bytes) -> rsa.RSAPublicKey | ec.EllipticCurvePublicKey:
@@ -138,14 +141,14 @@ def public_key(stored: StoredObject, token_key: bytes) -> rsa.RSAPublicKey | ec.
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
     if stored.number(CKA_KEY_TYPE) == CKK_RSA:
-        numbers = (_of(stored, each, token_key) for each in (CKA_PUBLIC_EXPONENT, CKA_MODULUS))
+        numbers = (_integer_attribute(stored, attribute, token_key) for attribute in (CKA_PUBLIC_EXPONENT, CKA_MODULUS))
         return rsa.RSAPublicNumbers(*numbers).public_key()
     point = raw_point(public_part(stored, token_key))
     return ec.EllipticCurvePublicKey.from_encoded_point(_curve(stored, token_key), point)
 
 
 def raw_point(octets: bytes) -> bytes:
-    """The point in a DER octet string."""
+    """Return an EC point without the header of its DER octet string."""
     if octets[1:2] == b"\x81":
         return octets[3:]
     return octets[2:]
@@ -156,35 +159,39 @@ def curve_name(stored: StoredObject, token_key: bytes) -> str:
     return _CURVES.get(decrypted(stored, CKA_EC_PARAMS, token_key), "")
 
 
-def _of(stored: StoredObject, attribute: int, token_key: bytes) -> int:
+def _integer_attribute(stored: StoredObject, attribute: int, token_key: bytes) -> int:
     return int.from_bytes(decrypted(stored, attribute, token_key))
 
 
 def public_keys_alone(objects: Mapping[str, StoredObject], token_key: bytes) -> tuple[str, ...]:
-    """The names of public keys that have no private key with the same CKA_ID and label."""
+    """Return the file names of public keys that have no private key with the same CKA_ID and label."""
     public, private = (
-        {name: _called(each, token_key) for name, each in objects.items() if each.number(CKA_CLASS) == wanted}
-        for wanted in _HALVES
+        {
+            name: _id_and_label(stored, token_key)
+            for name, stored in objects.items()
+            if stored.number(CKA_CLASS) == object_class
+        }
+        for object_class in _PAIR_CLASSES
     )
-    return tuple(name for name, called in public.items() if called not in private.values())
+    return tuple(name for name, id_and_label in public.items() if id_and_label not in private.values())
 
 
-def _called(stored: StoredObject, token_key: bytes) -> tuple[bytes, bytes]:
+def _id_and_label(stored: StoredObject, token_key: bytes) -> tuple[bytes, bytes]:
     return decrypted(stored, CKA_ID, token_key), decrypted(stored, CKA_LABEL, token_key)
 
 
-def _seal(value: bytes, token_key: bytes) -> bytes:
+def _encrypt(value: bytes, token_key: bytes) -> bytes:
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
     from cryptography.hazmat.primitives.padding import PKCS7
 
-    vector = secrets.token_bytes(_BLOCK)
+    iv = secrets.token_bytes(_BLOCK)
     padder = PKCS7(8 * _BLOCK).padder()
-    encryptor = Cipher(algorithms.AES(token_key), modes.CBC(vector)).encryptor()
-    return vector + encryptor.update(padder.update(value) + padder.finalize()) + encryptor.finalize()
+    encryptor = Cipher(algorithms.AES(token_key), modes.CBC(iv)).encryptor()
+    return iv + encryptor.update(padder.update(value) + padder.finalize()) + encryptor.finalize()
 
 
-def _other_secret(stored: StoredObject, token_key: bytes) -> Values:
-    """A new secret of the same length, and its check value if the key has one."""
+def _new_secret(stored: StoredObject, token_key: bytes) -> Values:
+    """Return a new secret of the same length, with a check value if the old key has one."""
     secret = secrets.token_bytes(len(decrypted(stored, CKA_VALUE, token_key)))
     if not decrypted(stored, CKA_CHECK_VALUE, token_key):
         return {CKA_VALUE: secret}
@@ -200,7 +207,7 @@ def _encrypted_zeros(key: bytes) -> bytes:
 
 
 def public_part(stored: StoredObject, token_key: bytes) -> bytes:
-    """The modulus or point, which both keys of a pair have in common."""
+    """Return the RSA modulus or EC point, which is the same for both keys of a pair."""
     if stored.number(CKA_KEY_TYPE) == CKK_RSA:
         return decrypted(stored, CKA_MODULUS, token_key)
     if stored.number(CKA_CLASS) == CKO_PUBLIC_KEY:
@@ -218,24 +225,27 @@ def point_of(parameters: bytes, secret: bytes) -> bytes:
 def _new_pair(stored: StoredObject, token_key: bytes) -> tuple[Values, Values]:
     """The public and private values of a new key pair of the same type and size."""
     if stored.number(CKA_KEY_TYPE) == CKK_RSA:
-        return new_rsa_pair(_of(stored, CKA_MODULUS, token_key).bit_length())
+        return new_rsa_pair(_integer_attribute(stored, CKA_MODULUS, token_key).bit_length())
     return new_ec_pair(decrypted(stored, CKA_EC_PARAMS, token_key))
 
 
 def new_ec_pair(parameters: bytes) -> tuple[Values, Values]:
-    """The public and private values of a new key pair on the curve with these CKA_EC_PARAMS."""
+    """Generate a key pair on the curve with these CKA_EC_PARAMS; return its public and private values."""
     from cryptography.hazmat.primitives.asymmetric import ec
 
     key = ec.generate_private_key(_named_curve(parameters))
     curve = {CKA_EC_PARAMS: parameters}
-    return {**curve, CKA_EC_POINT: _point(key)}, {**curve, CKA_VALUE: _number(key.private_numbers().private_value)}
+    return {**curve, CKA_EC_POINT: _point(key)}, {
+        **curve,
+        CKA_VALUE: _integer_bytes(key.private_numbers().private_value),
+    }
 
 
 def new_rsa_pair(bits: int) -> tuple[Values, Values]:
-    """The public and private values of a new RSA key pair."""
+    """Generate an RSA key pair, and return its public and private values."""
     from cryptography.hazmat.primitives.asymmetric import rsa
 
-    return _rsa_pair(rsa.generate_private_key(_PUBLIC_EXPONENT, bits).private_numbers())
+    return _rsa_pair_values(rsa.generate_private_key(_PUBLIC_EXPONENT, bits).private_numbers())
 
 
 def private_values(pkcs8: bytes) -> Values:
@@ -245,17 +255,20 @@ def private_values(pkcs8: bytes) -> Values:
 
     key = load_der_private_key(pkcs8, None)
     if isinstance(key, rsa.RSAPrivateKey):
-        return _rsa_pair(key.private_numbers())[1]
+        return _rsa_pair_values(key.private_numbers())[1]
     if isinstance(key, ec.EllipticCurvePrivateKey):
-        return {CKA_VALUE: _number(key.private_numbers().private_value)}
+        return {CKA_VALUE: _integer_bytes(key.private_numbers().private_value)}
     raise Conflict("key type not supported", "the lab supports AES, RSA and EC keys", "choose another key")
 
 
-def _rsa_pair(key: rsa.RSAPrivateNumbers) -> tuple[Values, Values]:
-    public = {CKA_MODULUS: _number(key.public_numbers.n), CKA_PUBLIC_EXPONENT: _number(key.public_numbers.e)}
+def _rsa_pair_values(key: rsa.RSAPrivateNumbers) -> tuple[Values, Values]:
+    public = {
+        CKA_MODULUS: _integer_bytes(key.public_numbers.n),
+        CKA_PUBLIC_EXPONENT: _integer_bytes(key.public_numbers.e),
+    }
     primes = (key.p, key.q, key.dmp1, key.dmq1, key.iqmp)
-    private = {number: _number(value) for number, value in zip(_CKA_PRIMES, primes, strict=True)}
-    return public, {**public, CKA_PRIVATE_EXPONENT: _number(key.d), **private}
+    private = {number: _integer_bytes(value) for number, value in zip(_CKA_PRIMES, primes, strict=True)}
+    return public, {**public, CKA_PRIVATE_EXPONENT: _integer_bytes(key.d), **private}
 
 
 def _curve(stored: StoredObject, token_key: bytes) -> ec.EllipticCurve:
@@ -287,6 +300,6 @@ def octet_string(point: bytes) -> bytes:
     return b"\x04" + length + point
 
 
-def _number(value: int) -> bytes:
+def _integer_bytes(value: int) -> bytes:
     """An unsigned number as big-endian bytes without leading zeros."""
     return value.to_bytes((value.bit_length() + 7) // 8)

@@ -1,8 +1,9 @@
-"""The keys of one HSM, read and changed as object files: owners, shared users, attributes.
+"""Reads and changes the keys of one emulated HSM directly in SoftHSM's object files.
 
-The owner of a key is the user whose token has its object file. A user with whom it is shared has a copy that names the
-owner. Callers must hold the lock of the module. Changes of attributes and sharing apply to this HSM only; the client
-repeats them on the others (user guide, manage-key-sync).
+This gives `key_requests.py` the owners and sharing of CloudHSM, which SoftHSM lacks. Each crypto user has a SoftHSM
+token, and owns the keys in it. Sharing a key puts a copy that names the owner into the other user's token. Changes of
+attributes and sharing apply to this HSM only; the client repeats them on the others (user guide, manage-key-sync).
+Callers must hold the HSM's module lock (`Node.lock`).
 """
 
 from __future__ import annotations
@@ -44,13 +45,16 @@ _OWNER = 0xC8534841
 CKA_SHARED = 0x111
 """CKA_END_DATE, which CloudHSM's keys do not have. It marks shared copies for the library, which cannot read _OWNER."""
 SHARED = b"sharedby"
+"""The value of CKA_SHARED in a shared copy."""
 MISSING = "missing"
+"""The code of the refusal for a key that does not exist or is not visible."""
 
 
-class _Seen(NamedTuple):
+class _CachedObject(NamedTuple):
     """The cached contents of an object file."""
 
     changed: int
+    """The modification time of the file, in nanoseconds."""
     stored: StoredObject
 
 
@@ -62,6 +66,7 @@ class HsmKey:
     """The name of its object file."""
     owner: str
     sharers: tuple[str, ...]
+    """The users with whom the key is shared."""
     stored: StoredObject
 
     @property
@@ -90,7 +95,7 @@ class Keyring:
     def __init__(self, tokens: Path, record: Callable[[], NodeRecord]) -> None:
         self._tokens = tokens
         self._record = record
-        self._seen: dict[str, _Seen] = {}
+        self._seen: dict[str, _CachedObject] = {}
 
     @property
     def token_key(self) -> bytes:
@@ -107,11 +112,11 @@ class Keyring:
         return next((user for user, access in self._record().tokens.items() if access.slot == slot), None)
 
     def visible(self, user: str | None) -> Iterator[HsmKey]:
-        """The keys that a crypto user can see: its own, shared and public ones. All keys if None."""
-        return (key for key in self._all() if key.is_visible_to(user))
+        """Yield the keys that a crypto user can see: owned, shared and public ones. None yields all keys."""
+        return (key for key in self._all_keys() if key.is_visible_to(user))
 
     def find(self, reference: str, user: str | None) -> HsmKey:
-        """The visible key with this reference."""
+        """Return the key with this reference. Raises Refused unless the user can see it; None sees all keys."""
         for key in self.visible(user):
             if key.reference == reference:
                 return key
@@ -120,7 +125,7 @@ class Keyring:
         )
 
     def owned(self, reference: str, user: str) -> HsmKey:
-        """The key with this reference, if the user owns it."""
+        """Return the key with this reference. Raises Refused unless the user owns it."""
         key = self.find(reference, user)
         if key.owner != user:
             raise Refused("", "Only the owner of the key can do this")
@@ -132,7 +137,7 @@ class Keyring:
         Raises:
             Refused: an attribute is unknown, or its value is not allowed.
         """
-        edit = self._edit(key.stored, changes)
+        edit = self._encode_changes(key.stored, changes)
         for user in (key.owner, *key.sharers):
             stored = read_object(self._tokens / user, key.name)
             write_object(self._tokens / user, key.name, StoredObject(stored.generation, {**stored.attributes, **edit}))
@@ -174,14 +179,19 @@ class Keyring:
             remove_object(self._tokens / user, key.name)
 
     def with_public_keys(self, key: HsmKey) -> list[HsmKey]:
-        """A key and its public halves. Anyone may use those, but SoftHSM shows a user only what is in its token."""
+        """Return the key and, for a private key, its owner's matching public keys.
+
+        They are shared together: on CloudHSM anyone may use a public key, but SoftHSM shows a user only that user's
+        token.
+        """
         if key.stored.number(CKA_CLASS) != CKO_PRIVATE_KEY:
             return [key]
-        pair = self._pair_of(key)
-        public_keys = [other for other in self._all() if other.public and other.owner == key.owner]
-        return [key, *(half for half in public_keys if self._pair_of(half) == pair)]
+        pair = self._pair_identity(key)
+        public_keys = [other for other in self._all_keys() if other.public and other.owner == key.owner]
+        return [key, *(half for half in public_keys if self._pair_identity(half) == pair)]
 
-    def _pair_of(self, key: HsmKey) -> object:
+    def _pair_identity(self, key: HsmKey) -> object:
+        """Return what both keys of a pair have in common: the check value, or else the id."""
         attributes = key_attributes.attributes(key.stored, self.token_key)
         return attributes.get("check-value", attributes["id"])
 
@@ -189,9 +199,9 @@ class Keyring:
         """Share a key with a user, who gets a copy."""
         if user == key.owner:
             raise Refused("", "A key can not be shared with its owner")  # UNCONFIRMED wording
-        mark = {_OWNER: Attribute(Kind.BYTES, key.owner.encode())}
-        mark |= stored_values(key.stored, {CKA_SHARED: SHARED}, self.token_key)
-        copy = StoredObject(key.stored.generation, {**key.stored.attributes, **mark})
+        sharing_attributes = {_OWNER: Attribute(Kind.BYTES, key.owner.encode())}
+        sharing_attributes |= stored_values(key.stored, {CKA_SHARED: SHARED}, self.token_key)
+        copy = StoredObject(key.stored.generation, {**key.stored.attributes, **sharing_attributes})
         write_object(self._tokens / user, key.name, copy)
 
     def unshare(self, key: HsmKey, user: str) -> None:
@@ -200,18 +210,18 @@ class Keyring:
             remove_object(self._tokens / user, key.name)
 
     def named(self, user: str, name: str) -> HsmKey:
-        """The key in this object file of its owner's token.
+        """Read the key in the object file `name` of its owner's token, without looking for shared copies.
 
-        Raises:
-            FileNotFoundError: the file does not exist.
+        Raises FileNotFoundError if the file does not exist.
         """
         return HsmKey(name, user, (), read_object(self._tokens / user, name))
 
-    def _edit(self, stored: StoredObject, changes: Mapping[str, str]) -> dict[int, Attribute]:
+    def _encode_changes(self, stored: StoredObject, changes: Mapping[str, str]) -> dict[int, Attribute]:
+        """Convert cloudhsm-cli's attribute names and values to stored attributes."""
         edit: dict[int, Attribute] = {}
         for name, value in changes.items():
             if name in ("label", "id"):
-                text = value.encode() if name == "label" else _hex(value)
+                text = value.encode() if name == "label" else _parse_hex_id(value)
                 number = CKA_LABEL if name == "label" else CKA_ID
                 edit |= stored_values(stored, {number: text}, self.token_key)
             elif name not in key_attributes.FLAGS or value not in ("true", "false"):
@@ -220,11 +230,15 @@ class Keyring:
                 edit[key_attributes.FLAGS[name]] = boolean_attribute(on=value == "true")
         return edit
 
-    def _all(self) -> Iterator[HsmKey]:
+    def _all_keys(self) -> Iterator[HsmKey]:
         return self.keys_among(self.objects)
 
     def keys_among(self, objects_of: Callable[[str], Iterable[tuple[str, StoredObject]]]) -> Iterator[HsmKey]:
-        """The keys among some object files, which `objects_of` gives for the token of each user."""
+        """Yield the keys among some object files, each with its owner and shared users.
+
+        Args:
+            objects_of: Returns the file names and objects to consider in a user's token.
+        """
         owners: dict[str, tuple[str, StoredObject]] = {}
         sharers: dict[str, list[str]] = {}
         for user in self.users:
@@ -237,19 +251,19 @@ class Keyring:
             yield HsmKey(name, owner, tuple(sharers.get(name, ())), stored)
 
     def objects(self, user: str) -> Iterator[tuple[str, StoredObject]]:
-        """The objects in a user's token; files are read again only after a change."""
+        """Yield the file name and contents of each object in a user's token, rereading only changed files."""
         token = self._tokens / user
-        for name, changed in change_times(token):
-            seen = self._seen.get(path := f"{user}/{name}")
-            if seen is None or seen.changed != changed:
+        for name, modified_ns in change_times(token):
+            cached = self._seen.get(path := f"{user}/{name}")
+            if cached is None or cached.changed != modified_ns:
                 try:
-                    seen = self._seen[path] = _Seen(changed, read_object(token, name))
+                    cached = self._seen[path] = _CachedObject(modified_ns, read_object(token, name))
                 except (FileNotFoundError, IncompleteObject):
                     continue  # removed, or not complete yet
-            yield name, seen.stored
+            yield name, cached.stored
 
 
-def _hex(value: str) -> bytes:
+def _parse_hex_id(value: str) -> bytes:
     try:
         return bytes.fromhex(value.removeprefix("0x"))
     except ValueError as error:

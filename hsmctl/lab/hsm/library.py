@@ -1,7 +1,12 @@
-"""CloudHSM's PKCS#11 library (SDK 5.18) in front of SoftHSM: its name, what it shows, and what it refuses.
+"""Makes SoftHSM behave like CloudHSM's PKCS#11 library (SDK 5.18): what it shows and what it refuses.
 
-SoftHSM's function list is replaced in the process of an HSM, so the emulation sees exactly the calls that the real
-library would get. Its settings are those of `configure-pkcs11` on the lab's client host. Callers hold the lock.
+In the process of each emulated HSM, `EmulatedLibrary.install` replaces entries of SoftHSM's function list, so the
+emulation gets exactly the calls that the real library would. The handlers take the C arguments as integers, pointers
+included; `words(address)` reads and writes the CK_ULONGs there. A handler raises CallFailed to return a CKR_* error. An
+object's "form" is its class and key type.
+
+The settings are those of `configure-pkcs11` on the lab's client host. Callers must hold the HSM's module lock
+(`Node.lock`).
 """
 
 from __future__ import annotations
@@ -47,26 +52,26 @@ from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CURVES
 
-_CERTIFICATES = 60
-"""Most certificates in a cluster."""
-_READS = 10
-_WRITES = 1
-"""Operations on certificates in a second, for each HSM."""
+_MAX_CERTIFICATES = 60
+"""The maximum number of certificates in a cluster."""
+_READS_PER_SECOND = 10
+_WRITES_PER_SECOND = 1
+"""The rate limits of certificate storage, for each HSM of the cluster."""
 _CKF_RW_SESSION = 0x2
-_GENERATED = {
+_KEY_TYPE_BY_MECHANISM = {
     mechanisms.AES_KEY: templates.AES,
     mechanisms.GENERIC_KEY: templates.GENERIC,
     mechanisms.DES3_KEY: templates.DES3,
     mechanisms.RSA_PAIR: templates.RSA,
     mechanisms.EC_PAIR: templates.EC,
 }
-"""Key type by mechanism."""
 _SAME_PUBLIC_KEY = (Cka.LABEL, Cka.ID, Cka.MODULUS, Cka.EC_POINT)
+"""Two public keys count as the same key if these attributes are equal."""
 
 
 @dataclass(slots=True)
 class _Operation:
-    """A signature or an encryption that a session has begun."""
+    """A sign, verify, encrypt or decrypt operation that a session has begun."""
 
     mechanism: int
     key: int
@@ -108,7 +113,12 @@ class Library:
         others: Callable[[int], Iterable[int]],
         send_event: Callable[[Mapping[str, object]], None],
     ) -> None:
-        """Prepare the library; `others` gives, for a slot, a session of every other user who has objects."""
+        """Prepare the library; `install` activates it.
+
+        Args:
+            others: Returns, for a slot, a logged-in session of every other user who has objects.
+            send_event: Sends a message to the supervisor, the lab's main process, which writes the audit log.
+        """
         self._folder = folder
         self._record = record
         self._others = others
@@ -124,13 +134,13 @@ class Library:
         self._slots: dict[int, int] = {}
         self._forms: dict[int, Form] = {}
         self._quorums: dict[int, KeyQuorum] = {}
-        self._found: dict[int, list[int]] = {}
-        self._foreign: dict[int, set[int]] = {}
+        self._search_results: dict[int, list[int]] = {}
+        self._foreign_public_keys: dict[int, set[int]] = {}
         """By slot: the public keys of other users that it has found."""
         self._operations: dict[tuple[int, str], _Operation] = {}
         self._generated_in: dict[int, int] = {}
         """The session of each generated session key, by its handle."""
-        self._recent: dict[int, deque[float]] = {_READS: deque(), _WRITES: deque()}
+        self._recent: dict[int, deque[float]] = {_READS_PER_SECOND: deque(), _WRITES_PER_SECOND: deque()}
 
     @property
     def session_keys(self) -> int:
@@ -142,13 +152,13 @@ class Library:
         self._softhsm = SoftHsm(module.table)
         self._objects = LibrarySearch(self._softhsm, self._keyring, self._names)
         self._read_attributes = self._softhsm.typed("C_GetAttributeValue", 4)
-        for name, function in self._functions().items():
+        for name, function in self._handlers().items():
             arity = len(signature(function).parameters)
-            self._softhsm.replace(name, arity, partial(self._answer, function, self._softhsm.typed(name, arity)))
+            self._softhsm.replace(name, arity, partial(self._handle_call, function, self._softhsm.typed(name, arity)))
         return Module(module.path)
 
     def begin_request(self) -> None:
-        """Read the settings and the keys, and count the HSMs again when they are needed next."""
+        """Drop the cached settings, HSM count and key values, so that a new request reads them again."""
         self._cluster = _Cluster(self._folder, self._record)
         self._pairs.forget()
 
@@ -161,7 +171,7 @@ class Library:
         finally:
             self._bypassed = False
 
-    def _functions(self) -> dict[str, Callable[..., int | None]]:
+    def _handlers(self) -> dict[str, Callable[..., int | None]]:
         return {
             "C_Initialize": self._initialize,
             "C_GetInfo": self._info,
@@ -188,8 +198,11 @@ class Library:
             **{f"C_{use}Final": partial(self._finish, use) for use in ("Sign", "Verify")},
         }
 
-    def _answer(self, function: Callable[..., int | None], original: Callable[..., int], *arguments: int) -> int:
-        """Return the return value of a call. An exception must not reach ctypes, which would return CKR_OK."""
+    def _handle_call(self, function: Callable[..., int | None], original: Callable[..., int], *arguments: int) -> int:
+        """Run a handler, or SoftHSM's original function while bypassed, and return the CKR_* value.
+
+        No exception may reach ctypes, which would return CKR_OK.
+        """
         try:
             return (original if self._bypassed else function)(*arguments) or 0
         except Failed as failed:
@@ -199,8 +212,15 @@ class Library:
             return Ckr.GENERAL_ERROR
 
     def _initialize(self, arguments: int) -> None:
-        for by_handle in (self._slots, self._forms, self._quorums, self._found, self._foreign, self._operations):
-            by_handle.clear()
+        for cache in (
+            self._slots,
+            self._forms,
+            self._quorums,
+            self._search_results,
+            self._foreign_public_keys,
+            self._operations,
+        ):
+            cache.clear()
         self._generated_in.clear()
         self._objects.forget()
         self._softhsm.call("C_Initialize", arguments)
@@ -221,28 +241,28 @@ class Library:
 
     def _close(self, session: int) -> None:
         self._slots.pop(session, None)
-        self._found.pop(session, None)
+        self._search_results.pop(session, None)
         for use in ("Encrypt", "Decrypt", "Sign", "Verify"):
             self._operations.pop((session, use), None)
         self._generated_in = {key: owner for key, owner in self._generated_in.items() if owner != session}
         self._softhsm.call("C_CloseSession", session)
 
-    def _create(self, session: int, address: int, count: int, made: int) -> None:
+    def _create(self, session: int, address: int, count: int, handle_address: int) -> None:
         template = template_at(address, count)
         if Form.of(template).object_class == CERTIFICATE:
             self._check_certificate(session, template)
-            self._softhsm.call("C_CreateObject", session, template, made)
-            self._log_certificate("CreateObject", words(made)[0])
+            self._softhsm.call("C_CreateObject", session, template, handle_address)
+            self._log_certificate("CreateObject", words(handle_address)[0])
         else:
-            template = self._template(Call.CREATE, Form.of(template), template)
-            self._softhsm.call("C_CreateObject", session, template, made)
+            template = self._complete_template(Call.CREATE, Form.of(template), template)
+            self._softhsm.call("C_CreateObject", session, template, handle_address)
 
     def _destroy(self, session: int, handle: int) -> None:
-        if handle in self._foreign.get(self._slots.get(session, 0), ()):
+        if handle in self._foreign_public_keys.get(self._slots.get(session, 0), ()):
             raise Failed(Ckr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
-        is_certificate = self._form(session, handle).object_class == CERTIFICATE
+        is_certificate = self._class_and_key_type(session, handle).object_class == CERTIFICATE
         if is_certificate:
-            self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+            self._apply_rate_limit(_WRITES_PER_SECOND, Ckr.FUNCTION_FAILED)
         elif self._softhsm.read(session, handle, CKA_SHARED) == SHARED:
             raise Failed(Ckr.ACTION_PROHIBITED)
         self._softhsm.call("C_DestroyObject", session, handle)
@@ -252,58 +272,64 @@ class Library:
         self._generated_in.pop(handle, None)
 
     def _attributes(self, session: int, handle: int, address: int, count: int) -> int:
-        form = self._form(session, handle)
+        """Emulate C_GetAttributeValue: add what only CloudHSM has, and hide what only SoftHSM has.
+
+        `fields` is the caller's CK_ATTRIBUTE array, with three words for each attribute: type, buffer address and
+        length.
+        """
+        form = self._class_and_key_type(session, handle)
         if form.object_class == CERTIFICATE:
-            self._keep_rate(_READS, Ckr.DEVICE_ERROR)
+            self._apply_rate_limit(_READS_PER_SECOND, Ckr.DEVICE_ERROR)
         slot = self._slots.get(session, 0)
-        if handle not in self._foreign.get(slot, ()):
+        if handle not in self._foreign_public_keys.get(slot, ()):
             self._objects.remember(slot, handle)
         fields = words(address, 3 * count)
-        asked = tuple(fields[::3])
-        rooms = {place: fields[3 * place + 2] for place in _added_places(form, asked)}
-        value = self._read_attributes(session, handle, address, count)
-        if rooms and (added := self._pairs.of(self._softhsm, session, handle, form)):
-            for place, room in rooms.items():
-                data = added[asked[place]]
-                target = fields[3 * place + 1]
-                if target and room < len(data):
-                    fields[3 * place + 2] = UNAVAILABLE
-                    value = Ckr.BUFFER_TOO_SMALL
+        requested = tuple(fields[::3])
+        buffer_sizes = {position: fields[3 * position + 2] for position in _added_positions(form, requested)}
+        return_value = self._read_attributes(session, handle, address, count)
+        if buffer_sizes and (added := self._pairs.of(self._softhsm, session, handle, form)):
+            for position, buffer_size in buffer_sizes.items():
+                data = added[requested[position]]
+                buffer = fields[3 * position + 1]
+                if buffer and buffer_size < len(data):
+                    fields[3 * position + 2] = UNAVAILABLE
+                    return_value = Ckr.BUFFER_TOO_SMALL
                 else:
-                    ctypes.memmove(target, data, len(data) if target else 0)
-                    fields[3 * place + 2] = len(data)
-            if value == Ckr.ATTRIBUTE_TYPE_INVALID and UNAVAILABLE not in fields[2::3]:
-                value = 0
-        for place in _missing_places(form, asked):
-            fields[3 * place + 2] = UNAVAILABLE
-            value = value or Ckr.ATTRIBUTE_TYPE_INVALID
-        if form.key_type == templates.EDWARDS and Cka.KEY_TYPE in asked:
-            _, target, length = fields[3 * asked.index(Cka.KEY_TYPE) :][:3]
-            if target and length != UNAVAILABLE:
-                words(target)[0] = templates.EC
-        return value
+                    ctypes.memmove(buffer, data, len(data) if buffer else 0)
+                    fields[3 * position + 2] = len(data)
+            if return_value == Ckr.ATTRIBUTE_TYPE_INVALID and UNAVAILABLE not in fields[2::3]:
+                return_value = 0
+        for position in _unsupported_positions(form, requested):
+            fields[3 * position + 2] = UNAVAILABLE
+            return_value = return_value or Ckr.ATTRIBUTE_TYPE_INVALID
+        if form.key_type == templates.EDWARDS and Cka.KEY_TYPE in requested:
+            _, buffer, length = fields[3 * requested.index(Cka.KEY_TYPE) :][:3]
+            if buffer and length != UNAVAILABLE:
+                words(buffer)[0] = templates.EC
+        return return_value
 
     def _set_attributes(self, session: int, handle: int, address: int, count: int) -> None:
-        if self._form(session, handle).object_class != CERTIFICATE:
+        if self._class_and_key_type(session, handle).object_class != CERTIFICATE:
             raise Failed(Ckr.FUNCTION_NOT_SUPPORTED)
-        self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+        self._apply_rate_limit(_WRITES_PER_SECOND, Ckr.FUNCTION_FAILED)
         self._softhsm.call("C_SetAttributeValue", session, handle, address, count)
         attributes = ["Label"] if Cka.LABEL in template_at(address, count) else None  # the guide names no other
         self._log_certificate("SetAttributeValues", handle, attributes=attributes)
 
     def _begin_search(self, session: int, address: int, count: int) -> None:
+        """Emulate C_FindObjectsInit. As on CloudHSM, the results include the public keys of other users."""
         template = template_at(address, count)
         if b"" in (template.get(Cka.LABEL), template.get(Cka.ID)):  # UNCONFIRMED: reported for a label, with SDK 2
             raise Failed(Ckr.TEMPLATE_INCONSISTENT)
-        self._found[session] = self._find(session, template)
+        self._search_results[session] = self._find(session, template)
         if Form.of(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
             foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: packed(PUBLIC), Cka.TOKEN: YES})
-            self._foreign.setdefault(self._slots[session], set()).update(foreign)
-            self._found[session] += foreign
+            self._foreign_public_keys.setdefault(self._slots[session], set()).update(foreign)
+            self._search_results[session] += foreign
 
     def _find(self, session: int, template: dict[int, bytes]) -> list[int]:
         def check_value_of(handle: int) -> bytes | None:
-            form = self._form(session, handle)
+            form = self._class_and_key_type(session, handle)
             if form in ADDED:
                 return self._pairs.of(self._softhsm, session, handle, form).get(Cka.CHECK_VALUE)
             return self._softhsm.read(session, handle, Cka.CHECK_VALUE)
@@ -311,94 +337,140 @@ class Library:
         return self._objects.find(self._slots.get(session, -1), session, template, check_value_of)
 
     def _public_keys_of_others(self, session: int, template: dict[int, bytes]) -> list[int]:
-        """Find other users' public keys, each once. All tokens have one key, so the handles work in any session."""
+        """Find the matching public keys of other users, without duplicates.
 
-        def by_value(at: int) -> dict[object, int]:
-            handles = self._find(at, template)
-            return {tuple(self._softhsm.read(at, each, part) for part in _SAME_PUBLIC_KEY): each for each in handles}
+        All tokens have the same token key, so the handles work in any session.
+        """
 
-        found = {key: each for other in self._others(self._slots[session]) for key, each in by_value(other).items()}
-        own = by_value(session) if found else {}
-        return [each for key, each in found.items() if key not in own]
+        def by_value(search_session: int) -> dict[object, int]:
+            handles = self._find(search_session, template)
+            return {
+                tuple(self._softhsm.read(search_session, handle, attribute) for attribute in _SAME_PUBLIC_KEY): handle
+                for handle in handles
+            }
 
-    def _search(self, session: int, address: int, most: int, count: int) -> None:
-        page = self._found[session][:most]
-        self._found[session] = self._found[session][most:]
+        foreign_keys = {
+            key: handle
+            for other_session in self._others(self._slots[session])
+            for key, handle in by_value(other_session).items()
+        }
+        own_keys = by_value(session) if foreign_keys else {}
+        return [handle for key, handle in foreign_keys.items() if key not in own_keys]
+
+    def _search(self, session: int, address: int, max_count: int, count_address: int) -> None:
+        page = self._search_results[session][:max_count]
+        self._search_results[session] = self._search_results[session][max_count:]
         words(address, len(page))[:] = [*page]
-        words(count)[0] = len(page)
+        words(count_address)[0] = len(page)
 
     def _end_search(self, session: int) -> None:
-        self._found.pop(session, None)
+        self._search_results.pop(session, None)
 
-    def _generate(self, session: int, mechanism: int, address: int, count: int, made: int) -> None:
+    def _generate(self, session: int, mechanism: int, address: int, count: int, handle_address: int) -> None:
         form = Form(SECRET, _generated_type(mechanism))
-        template = self._template(Call.GENERATE, form, template_at(address, count))
-        self._softhsm.call("C_GenerateKey", session, mechanism, template, made)
-        self._count_generated(session, template, made)
+        template = self._complete_template(Call.GENERATE, form, template_at(address, count))
+        self._softhsm.call("C_GenerateKey", session, mechanism, template, handle_address)
+        self._count_generated(session, template, handle_address)
 
     def _generate_pair(
-        self, session: int, mechanism: int, public: int, publics: int, private: int, privates: int, one: int, other: int
+        self,
+        session: int,
+        mechanism: int,
+        public_address: int,
+        public_count: int,
+        private_address: int,
+        private_count: int,
+        public_handle_address: int,
+        private_handle_address: int,
     ) -> None:
         key_type = _generated_type(mechanism)
-        how = Mechanism.at(mechanism)
-        shown = self._template(Call.GENERATE, Form(PUBLIC, key_type), template_at(public, publics))
-        hidden = self._template(Call.GENERATE, Form(PRIVATE, key_type), template_at(private, privates))
-        if shown.get(Cka.EC_PARAMS) == templates.ED25519:
-            how = Mechanism(mechanisms.EDWARDS_PAIR)
-            for template in (shown, hidden):
+        raw_mechanism = Mechanism.at(mechanism)
+        public_template = self._complete_template(
+            Call.GENERATE, Form(PUBLIC, key_type), template_at(public_address, public_count)
+        )
+        private_template = self._complete_template(
+            Call.GENERATE, Form(PRIVATE, key_type), template_at(private_address, private_count)
+        )
+        if public_template.get(Cka.EC_PARAMS) == templates.ED25519:
+            raw_mechanism = Mechanism(mechanisms.EDWARDS_PAIR)
+            for template in (public_template, private_template):
                 template.pop(Cka.KEY_TYPE, None)
-        self._softhsm.call("C_GenerateKeyPair", session, how, shown, hidden, one, other)
-        self._count_generated(session, shown, one)
-        self._count_generated(session, hidden, other)
+        self._softhsm.call(
+            "C_GenerateKeyPair",
+            session,
+            raw_mechanism,
+            public_template,
+            private_template,
+            public_handle_address,
+            private_handle_address,
+        )
+        self._count_generated(session, public_template, public_handle_address)
+        self._count_generated(session, private_template, private_handle_address)
 
     def _count_generated(self, session: int, template: dict[int, bytes], handle_address: int) -> None:
+        """Record a generated key with its session if it is a session key."""
         if template.get(Cka.TOKEN) != YES:
             self._generated_in[words(handle_address)[0]] = session
 
-    def _wrap(self, session: int, mechanism: int, by: int, key: int, address: int, length: int) -> None:
-        self._check_available(session, by)
-        self._check_no_quorum(session, MANAGEMENT, by, key)
-        how = Mechanism.at(mechanism)
-        if not address:  # a wrap that only measures must not use up the IV
-            words(length)[0] = 8192
-            return
-        deliver(mechanisms.KeyWraps(self._softhsm, session).wrap(how, by, key), address, length)
-
-    def _unwrap(
-        self, session: int, mechanism: int, by: int, data: int, length: int, address: int, count: int, made: int
+    def _wrap(
+        self, session: int, mechanism: int, wrapping_key: int, key: int, address: int, length_address: int
     ) -> None:
-        self._check_available(session, by)
-        self._check_no_quorum(session, MANAGEMENT, by)
-        template = template_at(address, count)
-        template = self._template(Call.UNWRAP, Form.of(template), template)
-        mechanisms.KeyWraps(self._softhsm, session).unwrap(
-            Mechanism.at(mechanism), by, data_at(data, length), template, made
+        self._check_available(session, wrapping_key)
+        self._check_no_quorum(session, MANAGEMENT, wrapping_key, key)
+        raw_mechanism = Mechanism.at(mechanism)
+        if not address:  # a call that only asks for the length must not use up the IV
+            words(length_address)[0] = 8192
+            return
+        deliver(
+            mechanisms.KeyWraps(self._softhsm, session).wrap(raw_mechanism, wrapping_key, key), address, length_address
         )
 
-    def _derive(self, session: int, mechanism: int, by: int, address: int, count: int, made: int) -> None:
+    def _unwrap(
+        self,
+        session: int,
+        mechanism: int,
+        unwrapping_key: int,
+        data: int,
+        length: int,
+        address: int,
+        count: int,
+        handle_address: int,
+    ) -> None:
+        self._check_available(session, unwrapping_key)
+        self._check_no_quorum(session, MANAGEMENT, unwrapping_key)
+        template = template_at(address, count)
+        template = self._complete_template(Call.UNWRAP, Form.of(template), template)
+        mechanisms.KeyWraps(self._softhsm, session).unwrap(
+            Mechanism.at(mechanism), unwrapping_key, data_at(data, length), template, handle_address
+        )
+
+    def _derive(
+        self, session: int, mechanism: int, base_key: int, address: int, count: int, handle_address: int
+    ) -> None:
         if Mechanism.at(mechanism).number != mechanisms.ECDH:
             raise Failed(Ckr.MECHANISM_INVALID)
         if not self._cluster.settings.ecdh_without_kdf:
             raise Failed(Ckr.MECHANISM_PARAM_INVALID)  # UNCONFIRMED: the return value
-        self._check_available(session, by)
+        self._check_available(session, base_key)
         template = template_at(address, count)
         if Cka.VALUE_LEN not in template:
             raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
-        template = self._template(Call.DERIVE, Form(SECRET, Form.of(template).key_type), template)
-        self._softhsm.call("C_DeriveKey", session, mechanism, by, template, made)
+        template = self._complete_template(Call.DERIVE, Form(SECRET, Form.of(template).key_type), template)
+        self._softhsm.call("C_DeriveKey", session, mechanism, base_key, template, handle_address)
 
     def _begin(self, use: str, session: int, mechanism: int, key: int) -> None:
-        how = Mechanism.at(mechanism)
-        native = mechanisms.for_softhsm(how, signs=use in ("Sign", "Verify"))
+        """Emulate C_EncryptInit, C_DecryptInit, C_SignInit or C_VerifyInit; `use` is the verb in that name."""
+        raw_mechanism = Mechanism.at(mechanism)
+        native = mechanisms.for_softhsm(raw_mechanism, signs=use in ("Sign", "Verify"))
         self._check_available(session, key)
         self._check_no_quorum(session, USAGE, key)
-        if self._fips and (use, how.number) == ("Sign", mechanisms.ECDSA_SHA1):
+        if self._fips and (use, raw_mechanism.number) == ("Sign", mechanisms.ECDSA_SHA1):
             raise Failed(Ckr.FUNCTION_FAILED)
-        if (use, how.number) == ("Encrypt", mechanisms.GCM):
-            mechanisms.generate_iv(how)
-        oaep_hash = mechanisms.oaep_hash(how) if how.number == mechanisms.OAEP else ""
+        if (use, raw_mechanism.number) == ("Encrypt", mechanisms.GCM):
+            mechanisms.generate_iv(raw_mechanism)
+        oaep_hash = mechanisms.oaep_hash(raw_mechanism) if raw_mechanism.number == mechanisms.OAEP else ""
         self._softhsm.call(f"C_{use}Init", session, native, key)
-        self._operations[session, use] = _Operation(how.number, key, oaep_hash)
+        self._operations[session, use] = _Operation(raw_mechanism.number, key, oaep_hash)
 
     def _run(self, use: str, session: int, data: int, size: int, address: int, length: int) -> None:
         """Run C_Encrypt, C_Decrypt, C_Sign or C_Verify. SoftHSM is always called, which ends its operation."""
@@ -418,6 +490,10 @@ class Library:
                 raise Failed(Ckr.FUNCTION_FAILED)
 
     def _oaep(self, use: str, session: int, operation: _Operation, data: bytes) -> bytes:
+        """Encrypt or decrypt with OAEP, for which SoftHSM has begun a raw RSA operation.
+
+        To encrypt, that operation is ended with a dummy input, and the result is computed outside SoftHSM.
+        """
         if use == "Decrypt":
             block = self._softhsm.output("C_Decrypt", session, data, len(data))
             return mechanisms.oaep_decoded(block, operation.oaep_hash)
@@ -434,19 +510,24 @@ class Library:
             self._check_result(use, self._operations[session, use])
 
     def _check_result(self, use: str, operation: _Operation) -> None:
+        """Fail an operation that CloudHSM refuses: too much input, or PKCS#1 v1.5 decryption in FIPS mode."""
         if operation.length > mechanisms.LONGEST_INPUT.get(operation.mechanism, operation.length):
             raise Failed(Ckr.DATA_LEN_RANGE)  # UNCONFIRMED: the return value
         if self._fips and (use, operation.mechanism) == ("Decrypt", mechanisms.RSA_PKCS):
             raise Failed(Ckr.ENCRYPTED_DATA_INVALID)
 
-    def _template(self, call: Call, form: Form, template: dict[int, bytes]) -> dict[int, bytes]:
+    def _complete_template(self, call: Call, form: Form, template: dict[int, bytes]) -> dict[int, bytes]:
+        """Check the template of a new key, and return it with CloudHSM's defaults."""
         complete = templates.key_template(call, form, template, fips=self._fips)
         if template.get(Cka.TOKEN, NO) != NO and self._lacks_second_hsm():
             raise Failed(Ckr.FUNCTION_FAILED)
         return complete
 
     def _check_available(self, session: int, key: int) -> None:
-        """Run the key availability check. It skips session keys, and KMS, which has a client of its own."""
+        """Emulate the key availability check, which refuses token keys in a cluster with one HSM.
+
+        Session keys are exempt, and so is KMS, which has its own client.
+        """
         if not self._lacks_second_hsm() or self._softhsm.read(session, key, Cka.TOKEN) != YES:
             return
         kms = self._record.tokens.get("kmsuser")
@@ -469,10 +550,13 @@ class Library:
             raise Failed(Ckr.FUNCTION_FAILED)
         templates.check_certificate(template)
         sessions = (session, *self._others(self._slots[session]))
-        if sum(len(self._softhsm.find(each, {Cka.CLASS: packed(CERTIFICATE)})) for each in sessions) >= _CERTIFICATES:
+        if (
+            sum(len(self._softhsm.find(user_session, {Cka.CLASS: packed(CERTIFICATE)})) for user_session in sessions)
+            >= _MAX_CERTIFICATES
+        ):
             self._log_certificate("CreateObject", None, "MaxObjectsReached")
             raise Failed(Ckr.FUNCTION_FAILED)
-        self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+        self._apply_rate_limit(_WRITES_PER_SECOND, Ckr.FUNCTION_FAILED)
 
     def _log_certificate(
         self, operation: str, handle: int | None, response: str = "OK", attributes: list[str] | None = None
@@ -482,8 +566,8 @@ class Library:
         fields = {"object_handle": handle, "op_code": operation, "response": response, "attributes": attributes}
         self._send_event({"event": "certificate", "fields": fields})
 
-    def _keep_rate(self, rate: int, refusal: Ckr) -> None:
-        """Count an operation on certificates. Above the rate it takes longer, or fails if retries are off."""
+    def _apply_rate_limit(self, rate: int, refusal: Ckr) -> None:
+        """Count an operation on certificates. Above the rate, wait; with retries off, fail with `refusal`."""
         recent = self._recent[rate]
         now = time.monotonic()
         while recent and recent[0] <= now - 1:
@@ -494,7 +578,7 @@ class Library:
             time.sleep(recent.popleft() + 1 - now)
         recent.append(time.monotonic())
 
-    def _form(self, session: int, handle: int) -> Form:
+    def _class_and_key_type(self, session: int, handle: int) -> Form:
         if (form := self._forms.get(handle)) is None:
             values = (ctypes.c_ulong * 2)(UNAVAILABLE, UNAVAILABLE)
             size = len(packed(0))
@@ -508,28 +592,32 @@ class Library:
 
 
 @lru_cache(maxsize=256)
-def _missing_places(form: Form, asked: tuple[int, ...]) -> list[int]:
-    """Return which of the attributes that a caller reads such an object does not have on CloudHSM."""
-    return [place for place, attribute in enumerate(asked) if not templates.has_attribute(Call.READ, form, attribute)]
+def _unsupported_positions(form: Form, requested: tuple[int, ...]) -> list[int]:
+    """Return the positions of the requested attributes that such an object lacks on CloudHSM."""
+    return [
+        position
+        for position, attribute in enumerate(requested)
+        if not templates.has_attribute(Call.READ, form, attribute)
+    ]
 
 
 @lru_cache(maxsize=256)
-def _added_places(form: Form, asked: tuple[int, ...]) -> list[int]:
+def _added_positions(form: Form, requested: tuple[int, ...]) -> list[int]:
     """Return the positions of the requested attributes that only CloudHSM has."""
-    return [place for place, attribute in enumerate(asked) if attribute in ADDED.get(form, ())]
+    return [position for position, attribute in enumerate(requested) if attribute in ADDED.get(form, ())]
 
 
 def _generated_type(mechanism: int) -> int:
-    key_type = _GENERATED.get(Mechanism.at(mechanism).number)
+    key_type = _KEY_TYPE_BY_MECHANISM.get(Mechanism.at(mechanism).number)
     if key_type is None:
         raise Failed(Ckr.MECHANISM_INVALID)
     return key_type
 
 
-def _mechanism_list(_slot: int, address: int, count: int) -> None:
-    room = words(count)[0]
-    words(count)[0] = len(mechanisms.LISTED)
-    if address and room < len(mechanisms.LISTED):
+def _mechanism_list(_slot: int, address: int, count_address: int) -> None:
+    capacity = words(count_address)[0]
+    words(count_address)[0] = len(mechanisms.LISTED)
+    if address and capacity < len(mechanisms.LISTED):
         raise Failed(Ckr.BUFFER_TOO_SMALL)
     if address:
         words(address, len(mechanisms.LISTED))[:] = list(mechanisms.LISTED)

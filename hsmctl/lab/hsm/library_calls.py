@@ -1,6 +1,8 @@
-"""SoftHSM's own PKCS#11 functions, and the C structures that the emulated CloudHSM library reads and writes.
+"""The ctypes layer between the emulated CloudHSM library (`library.py`) and SoftHSM.
 
-Pointers are passed as numbers: CK_ULONG is as wide as a pointer on every system that the lab runs on.
+The functions here read and write the C structures that a PKCS#11 caller passes, and `SoftHsm` calls SoftHSM's original
+functions. Pointers are passed as integers, because CK_ULONG (`WORD`) is as wide as a pointer on every system that the
+lab runs on.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ NO = b"\0"
 Template = Mapping[int, bytes]
 """Values by CKA_*."""
 
-_ROOM = 8192
+_BUFFER_BYTES = 8192
 
 
 class Ckr(IntEnum):
@@ -90,7 +92,7 @@ class Cka(IntEnum):
 
 
 class Failed(Exception):
-    """Ends a call with a return value."""
+    """Raised to end a PKCS#11 call with the CKR_* code `value`."""
 
     def __init__(self, value: int) -> None:
         super().__init__(f"return value {value:#x}")
@@ -105,52 +107,55 @@ class Mechanism(NamedTuple):
 
     @classmethod
     def at(cls, address: int) -> Mechanism:
-        """The mechanism that a caller passed."""
+        """Read the CK_MECHANISM at an address."""
         number, parameter, length = words(address, 3)
         return cls(number, data_at(parameter, length))
 
     def fields(self, count: int) -> list[int]:
-        """The members of a parameter that is a structure of `count` numbers and pointers."""
+        """Split the parameter into its members; it must be a structure of `count` numbers and pointers."""
         if len(self.parameter) != count * ctypes.sizeof(WORD):
             raise Failed(Ckr.MECHANISM_PARAM_INVALID)
         return list((WORD * count).from_buffer_copy(self.parameter))
 
 
 def words(address: int, count: int = 1) -> ctypes.Array[ctypes.c_ulong]:
-    """The caller's numbers at an address, to read or change."""
+    """Return a writable view of `count` CK_ULONGs at an address."""
     return (WORD * count).from_address(address)
 
 
 def data_at(address: int, length: int) -> bytes:
-    """The caller's bytes at an address."""
+    """Copy the bytes at an address; a null pointer gives empty bytes."""
     if address:
         return ctypes.string_at(address, length)
     return b""
 
 
 def template_at(address: int, count: int) -> dict[int, bytes]:
-    """The template that a caller passed."""
+    """Read an array of `count` CK_ATTRIBUTEs, and return the values by attribute type."""
     fields = words(address, 3 * count)
-    return {fields[at]: data_at(fields[at + 1], fields[at + 2]) for at in range(0, 3 * count, 3)}
+    return {fields[offset]: data_at(fields[offset + 1], fields[offset + 2]) for offset in range(0, 3 * count, 3)}
 
 
 def packed(*values: int) -> bytes:
-    """Numbers as CK_ULONG."""
+    """Encode numbers as consecutive CK_ULONGs."""
     return bytes((WORD * len(values))(*values))
 
 
 def number_of(value: bytes | None) -> int | None:
-    """A CK_ULONG attribute, if it is there."""
+    """Decode the value of a CK_ULONG attribute; None if it is missing or empty."""
     if value:
         return int.from_bytes(value, sys.byteorder)
     return None
 
 
-def deliver(data: bytes, address: int, length: int) -> None:
-    """Write a result to the caller's buffer; without a buffer, only its length."""
-    room = words(length)[0]
-    words(length)[0] = len(data)
-    if address and room < len(data):
+def deliver(data: bytes, address: int, length_address: int) -> None:
+    """Write a result to the caller's buffer at `address`, and its size to the CK_ULONG at `length_address`.
+
+    With a null buffer, only the size is written. Raises CallFailed if the buffer is too small.
+    """
+    capacity = words(length_address)[0]
+    words(length_address)[0] = len(data)
+    if address and capacity < len(data):
         raise Failed(Ckr.BUFFER_TOO_SMALL)
     if address:
         ctypes.memmove(address, data, len(data))
@@ -166,41 +171,44 @@ class SoftHsm:
         self._replacements: list[object] = []
 
     def typed(self, name: str, arity: int) -> Callable[..., int]:
-        """A function whose arguments are all numbers."""
+        """Return SoftHSM's original function, declared to take `arity` integers."""
         return ctypes.CFUNCTYPE(WORD, *[WORD] * arity)(self._addresses[name])
 
     def replace(self, name: str, arity: int, function: Callable[..., int]) -> None:
-        """Put a function into the list that every caller in this process reads."""
+        """Replace an entry of the PKCS#11 function list, for every caller in this process."""
         replacement = ctypes.CFUNCTYPE(WORD, *[WORD] * arity)(function)
         self._replacements.append(replacement)
         self._table[FUNCTIONS[name]] = ctypes.cast(replacement, ctypes.c_void_p)
 
     def call(self, name: str, *arguments: object) -> None:
-        """Call a function; a template stands for its address and its length. Raises Failed."""
-        given: list[object] = []
-        for each in arguments:
-            if isinstance(each, dict):
+        """Call an original function, and raise CallFailed unless it returns CKR_OK.
+
+        A dict is passed as two arguments: the address and the length of a template.
+        """
+        c_arguments: list[object] = []
+        for argument in arguments:
+            if isinstance(argument, dict):
                 # When it unwraps or derives a key, SoftHSM refuses every attribute after CKA_MODIFIABLE=false.
-                items = sorted(each.items(), key=lambda item: item[0] == Cka.MODIFIABLE)
-                given += [_structures(items), WORD(len(items))]
-            elif isinstance(each, Mechanism):
-                given.append(_structures([each]))
+                items = sorted(argument.items(), key=lambda item: item[0] == Cka.MODIFIABLE)
+                c_arguments += [_structures(items), WORD(len(items))]
+            elif isinstance(argument, Mechanism):
+                c_arguments.append(_structures([argument]))
             else:
-                given.append(WORD(each) if isinstance(each, int) else each)
-        if value := self._untyped[name](*given):
-            raise Failed(value)
+                c_arguments.append(WORD(argument) if isinstance(argument, int) else argument)
+        if return_value := self._untyped[name](*c_arguments):
+            raise Failed(return_value)
 
     def output(self, name: str, *arguments: object) -> bytes:
-        """Call a function whose last arguments are a buffer and its length."""
-        buffer = ctypes.create_string_buffer(4 * _ROOM)
-        length = WORD(4 * _ROOM)
+        """Call a function whose last arguments are an output buffer and its length, and return the output."""
+        buffer = ctypes.create_string_buffer(4 * _BUFFER_BYTES)
+        length = WORD(4 * _BUFFER_BYTES)
         self.call(name, *arguments, buffer, ctypes.byref(length))
         return ctypes.string_at(buffer, length.value)
 
     def read(self, session: int, handle: int, attribute: int) -> bytes | None:
-        """An attribute; None if the object or the attribute does not exist."""
-        buffer = ctypes.create_string_buffer(_ROOM)
-        field = (WORD * 3)(attribute, ctypes.addressof(buffer), _ROOM)
+        """Read an attribute; None if the object or the attribute does not exist."""
+        buffer = ctypes.create_string_buffer(_BUFFER_BYTES)
+        field = (WORD * 3)(attribute, ctypes.addressof(buffer), _BUFFER_BYTES)
         failed = self._untyped["C_GetAttributeValue"](WORD(session), WORD(handle), field, WORD(1))
         if failed:
             return None
@@ -222,13 +230,13 @@ class SoftHsm:
 
     @contextmanager
     def temporary(self, name: str, session: int, *arguments: object) -> Iterator[int]:
-        """The object that a function creates, until the context ends."""
-        made = WORD()
-        self.call(name, session, *arguments, ctypes.byref(made))
+        """Call a function that creates an object, yield the handle, and destroy the object afterwards."""
+        handle = WORD()
+        self.call(name, session, *arguments, ctypes.byref(handle))
         try:
-            yield made.value
+            yield handle.value
         finally:
-            self.call("C_DestroyObject", session, made.value)
+            self.call("C_DestroyObject", session, handle.value)
 
 
 class _Structure(ctypes.Structure):

@@ -1,7 +1,9 @@
-"""The mechanisms of CloudHSM's PKCS#11 library (SDK 5.18, hsm2m.medium), and those that SoftHSM lacks, computed here.
+"""The mechanisms of the emulated CloudHSM PKCS#11 library (SDK 5.18, hsm2m.medium).
 
-SoftHSM has OAEP only with SHA-1, wraps with neither AES-GCM nor RSA-AES, and fills a wrapped key with zeros. For those,
-it hands the key over under a known session key. `cryptography` is imported on first use.
+`library.py` uses this file to list them, to map them to SoftHSM's, and to compute those that SoftHSM lacks. SoftHSM has
+OAEP only with SHA-1, wraps with neither AES-GCM nor RSA-AES, and pads a wrapped key with zeros. For those cases, the
+key is moved out of or into SoftHSM under a temporary session key whose value is known here. The constants are CKM_*
+numbers unless marked otherwise. `cryptography` is imported on first use.
 """
 
 from __future__ import annotations
@@ -37,18 +39,17 @@ GCM = 0x1087
 _KW = 0x2109
 _KWP = 0x210A
 _EDDSA = 0x1057
-_OWN_GCM = _VENDOR | GCM
+_CLOUDHSM_GCM = _VENDOR | GCM
 _NO_PAD = _VENDOR | _KW
 _PKCS5_PAD = _VENDOR | _KWP
 _ZERO_PAD = _VENDOR | 0x216F
-_CRYPTS = 0x300
-_DIGESTS = 0x400
-_SIGNS = 0x2800
-_MAKES = 0x8000
-_PAIRS = 0x10000
-_WRAPS = 0x60000
-_DERIVES = 0x80000
-"""CKF_*."""
+_CKF_ENCRYPT_DECRYPT = 0x300
+_CKF_DIGEST = 0x400
+_CKF_SIGN_VERIFY = 0x2800
+_CKF_GENERATE = 0x8000
+_CKF_GENERATE_KEY_PAIR = 0x10000
+_CKF_WRAP_UNWRAP = 0x60000
+_CKF_DERIVE = 0x80000
 _GCM_IV_BYTES = 12
 _KEY_WRAP_IV = b"\xa6" * 8
 _HASHES = {0x220: ("sha1", 1), 0x255: ("sha224", 5), 0x250: ("sha256", 2), 0x260: ("sha384", 3), 0x270: ("sha512", 4)}
@@ -57,7 +58,7 @@ _PSS = (0xD, 0xE, 0x43, 0x44, 0x45)
 
 
 class Info(NamedTuple):
-    """CK_MECHANISM_INFO."""
+    """CK_MECHANISM_INFO: the minimum and maximum key size, and the CKF_* flags."""
 
     least: int
     most: int
@@ -65,32 +66,33 @@ class Info(NamedTuple):
 
 
 LISTED: dict[int, Info] = {
-    RSA_PAIR: Info(2048, 4096, _PAIRS),
-    RSA_PKCS: Info(2048, 4096, _CRYPTS | _SIGNS | _WRAPS),
-    RSA_X_509: Info(2048, 4096, _CRYPTS | _SIGNS),
-    OAEP: Info(2048, 4096, _CRYPTS | _WRAPS),
-    RSA_AES: Info(2048, 4096, _WRAPS),
-    **dict.fromkeys((0x6, 0x40, 0x41, 0x42, *_PSS), Info(2048, 4096, _SIGNS)),
-    EC_PAIR: Info(224, 521, _PAIRS),
-    ECDH: Info(224, 521, _DERIVES),
-    **dict.fromkeys((ECDSA, ECDSA_SHA1, 0x1044, 0x1045, 0x1046), Info(224, 521, _SIGNS)),
-    _VENDOR | _EDDSA: Info(256, 256, _SIGNS),
-    AES_KEY: Info(16, 32, _MAKES),
-    **dict.fromkeys((_ECB, 0x1082, 0x1085, 0x1086), Info(16, 32, _CRYPTS)),
-    **dict.fromkeys((GCM, _OWN_GCM), Info(16, 32, _CRYPTS | _WRAPS)),
-    **dict.fromkeys((_KW, _KWP, _NO_PAD, _PKCS5_PAD, _ZERO_PAD), Info(16, 32, _WRAPS)),
-    0x108A: Info(16, 32, _SIGNS),
-    _VENDOR | 0x1: Info(16, 32, _DERIVES),
-    DES3_KEY: Info(24, 24, _MAKES),
-    0x132: Info(24, 24, _CRYPTS),
-    GENERIC_KEY: Info(1, 800, _MAKES),
-    **dict.fromkeys((0x220, 0x250, 0x260, 0x270), Info(0, 0, _DIGESTS)),
-    **dict.fromkeys((0x221, 0x256, 0x251, 0x261, 0x271), Info(1, 800, _SIGNS)),
-    _VENDOR | 0x1C: Info(1312, 2592, _PAIRS),
-    **dict.fromkeys((_VENDOR | 0x1D, _VENDOR | 0x1E), Info(1312, 2592, _SIGNS)),
+    RSA_PAIR: Info(2048, 4096, _CKF_GENERATE_KEY_PAIR),
+    RSA_PKCS: Info(2048, 4096, _CKF_ENCRYPT_DECRYPT | _CKF_SIGN_VERIFY | _CKF_WRAP_UNWRAP),
+    RSA_X_509: Info(2048, 4096, _CKF_ENCRYPT_DECRYPT | _CKF_SIGN_VERIFY),
+    OAEP: Info(2048, 4096, _CKF_ENCRYPT_DECRYPT | _CKF_WRAP_UNWRAP),
+    RSA_AES: Info(2048, 4096, _CKF_WRAP_UNWRAP),
+    **dict.fromkeys((0x6, 0x40, 0x41, 0x42, *_PSS), Info(2048, 4096, _CKF_SIGN_VERIFY)),
+    EC_PAIR: Info(224, 521, _CKF_GENERATE_KEY_PAIR),
+    ECDH: Info(224, 521, _CKF_DERIVE),
+    **dict.fromkeys((ECDSA, ECDSA_SHA1, 0x1044, 0x1045, 0x1046), Info(224, 521, _CKF_SIGN_VERIFY)),
+    _VENDOR | _EDDSA: Info(256, 256, _CKF_SIGN_VERIFY),
+    AES_KEY: Info(16, 32, _CKF_GENERATE),
+    **dict.fromkeys((_ECB, 0x1082, 0x1085, 0x1086), Info(16, 32, _CKF_ENCRYPT_DECRYPT)),
+    **dict.fromkeys((GCM, _CLOUDHSM_GCM), Info(16, 32, _CKF_ENCRYPT_DECRYPT | _CKF_WRAP_UNWRAP)),
+    **dict.fromkeys((_KW, _KWP, _NO_PAD, _PKCS5_PAD, _ZERO_PAD), Info(16, 32, _CKF_WRAP_UNWRAP)),
+    0x108A: Info(16, 32, _CKF_SIGN_VERIFY),
+    _VENDOR | 0x1: Info(16, 32, _CKF_DERIVE),
+    DES3_KEY: Info(24, 24, _CKF_GENERATE),
+    0x132: Info(24, 24, _CKF_ENCRYPT_DECRYPT),
+    GENERIC_KEY: Info(1, 800, _CKF_GENERATE),
+    **dict.fromkeys((0x220, 0x250, 0x260, 0x270), Info(0, 0, _CKF_DIGEST)),
+    **dict.fromkeys((0x221, 0x256, 0x251, 0x261, 0x271), Info(1, 800, _CKF_SIGN_VERIFY)),
+    _VENDOR | 0x1C: Info(1312, 2592, _CKF_GENERATE_KEY_PAIR),
+    **dict.fromkeys((_VENDOR | 0x1D, _VENDOR | 0x1E), Info(1312, 2592, _CKF_SIGN_VERIFY)),
 }
-"""By number. The library lists the standard key wraps and refuses them. Not emulated, and so refused by SoftHSM:
-ML-DSA, the KDF of SP 800-108, ECDSA that hashes, and CloudHSM's own GCM for data."""
+"""The mechanisms that the library lists, by CKM_* number. It lists the standard key wraps but refuses them. These are
+not emulated, so SoftHSM refuses them: ML-DSA, the KDF of SP 800-108, ECDSA with hashing, and CloudHSM's own GCM for
+data."""
 LONGEST_INPUT = {
     **dict.fromkeys((0x1082, 0x1085), 16_272),
     **dict.fromkeys((GCM, 0x261, 0x271), 16_224),
@@ -98,12 +100,16 @@ LONGEST_INPUT = {
     0x256: 16_256,
     _VENDOR | _EDDSA: 16_000,
 }
-"""Most bytes in one operation: CBC, GCM, HMAC and EdDSA."""
+"""The maximum input of one operation in bytes, by mechanism: CBC, GCM, HMAC and EdDSA."""
 
 
 def for_softhsm(mechanism: Mechanism, *, signs: bool) -> Mechanism:
-    """Return SoftHSM's mechanism for a signature or for encryption; raises Failed if CloudHSM has none."""
-    if not LISTED.get(mechanism.number, Info(0, 0, 0)).flags & (_SIGNS if signs else _CRYPTS):
+    """Map a mechanism to SoftHSM's. Raises CallFailed if CloudHSM does not offer it for this use.
+
+    Args:
+        signs: True for signing and verifying, False for encrypting and decrypting.
+    """
+    if not LISTED.get(mechanism.number, Info(0, 0, 0)).flags & (_CKF_SIGN_VERIFY if signs else _CKF_ENCRYPT_DECRYPT):
         raise Failed(Ckr.MECHANISM_INVALID)
     if mechanism.number in _PSS:
         _hash_name(*mechanism.fields(3)[:2])
@@ -123,16 +129,17 @@ def generate_iv(mechanism: Mechanism) -> None:
 
 
 def oaep_hash(mechanism: Mechanism) -> str:
-    """Return the hash of OAEP; raises Failed for another hash in the mask, or a label."""
+    """Return the name of OAEP's hash. Raises CallFailed if MGF1 uses another hash, or there is a label."""
     digest, mask, _, _, label_length = mechanism.fields(5)
     if label_length:
         raise Failed(Ckr.MECHANISM_PARAM_INVALID)
     return _hash_name(digest, mask)
 
 
-def _hash_name(digest: int, mask: int) -> str:
-    name, same = _HASHES.get(digest, ("", None))
-    if mask != same:
+def _hash_name(digest: int, mgf: int) -> str:
+    """Return the name of a CKM_SHA* hash. Raises CallFailed unless `mgf` is MGF1 with the same hash."""
+    name, matching_mgf = _HASHES.get(digest, ("", None))
+    if mgf != matching_mgf:
         raise Failed(Ckr.MECHANISM_PARAM_INVALID)
     return name
 
@@ -146,7 +153,7 @@ def oaep_decoded(block: bytes, hash_name: str) -> bytes:
 
 
 class KeyWraps:
-    """Wraps and unwraps keys in one session. All methods raise Failed."""
+    """Wraps and unwraps keys in one session. Keys are given by handle, and errors raise CallFailed."""
 
     def __init__(self, softhsm: SoftHsm, session: int) -> None:
         self._softhsm = softhsm
@@ -162,14 +169,16 @@ class KeyWraps:
         if number == _NO_PAD or (number == _ZERO_PAD and self._read(key, Cka.WRAP_WITH_TRUSTED) == YES):
             return self._softhsm.output("C_WrapKey", self._session, Mechanism(_NATIVE[number]), by, key)
         if number == OAEP:
-            return self.oaep_encrypted(by, oaep_hash(mechanism), self._value(key))
+            return self.oaep_encrypted(by, oaep_hash(mechanism), self._extract_value(key))
         if number == RSA_AES:
-            between = secrets.token_bytes(mechanism.fields(2)[0] // 8)
+            ephemeral_key = secrets.token_bytes(mechanism.fields(2)[0] // 8)
             hash_name = _inner_hash(mechanism)
-            return self.oaep_encrypted(by, hash_name, between) + aes_key_wrap_with_padding(between, self._value(key))
-        if number not in (_ZERO_PAD, _PKCS5_PAD, GCM, _OWN_GCM):
+            return self.oaep_encrypted(by, hash_name, ephemeral_key) + aes_key_wrap_with_padding(
+                ephemeral_key, self._extract_value(key)
+            )
+        if number not in (_ZERO_PAD, _PKCS5_PAD, GCM, _CLOUDHSM_GCM):
             raise Failed(Ckr.MECHANISM_INVALID)
-        value = self._value(key)
+        value = self._extract_value(key)
         with self._cipher(by, "Encrypt") as encrypt:
             if number == _ZERO_PAD:
                 return _padded_key_wrap(lambda block: encrypt(Mechanism(_ECB), block), value)
@@ -184,7 +193,7 @@ class KeyWraps:
             return iv.raw + encrypt(_with_iv(mechanism, iv), value)
 
     def unwrap(self, mechanism: Mechanism, by: int, data: bytes, template: dict[int, bytes], made: int) -> None:
-        """Create the key, and write its handle to `made`."""
+        """Unwrap `data` into a new key with this template, and write its handle to `handle_address`."""
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
         self._check_use(by, Cka.UNWRAP)
@@ -193,8 +202,8 @@ class KeyWraps:
         # shows the value only in whole blocks, which need not be the length of a padded generic secret.
         is_whole_blocks = form.key_type == AES or (form.object_class == SECRET and mechanism.number == _NO_PAD)
         if mechanism.number in _NATIVE and not is_whole_blocks:
-            how = Mechanism(_NATIVE[mechanism.number])
-            self._softhsm.call("C_UnwrapKey", self._session, how, by, data, len(data), template, made)
+            native_mechanism = Mechanism(_NATIVE[mechanism.number])
+            self._softhsm.call("C_UnwrapKey", self._session, native_mechanism, by, data, len(data), template, made)
             return
         value = self._unwrap_bytes(mechanism, by, data)
         if form.key_type == AES and str(8 * len(value)) not in SIZES[KeyKind.AES]:
@@ -202,16 +211,18 @@ class KeyWraps:
         if form.object_class == SECRET:
             self._softhsm.call("C_CreateObject", self._session, {**template, Cka.VALUE: value}, made)
             return
-        with self._known_key() as (known, handle):
-            again = aes_key_wrap_with_padding(known, value)
-            self._softhsm.call("C_UnwrapKey", self._session, Mechanism(_KWP), handle, again, len(again), template, made)
+        with self._known_key() as (transport_key, handle):
+            rewrapped = aes_key_wrap_with_padding(transport_key, value)
+            self._softhsm.call(
+                "C_UnwrapKey", self._session, Mechanism(_KWP), handle, rewrapped, len(rewrapped), template, made
+            )
 
     def oaep_encrypted(self, key: int, hash_name: str, data: bytes) -> bytes:
         """Encrypt with a public key."""
         from cryptography.hazmat.primitives import hashes
         from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
-        numbers = (int.from_bytes(self._read(key, each)) for each in (Cka.PUBLIC_EXPONENT, Cka.MODULUS))
+        numbers = (int.from_bytes(self._read(key, attribute)) for attribute in (Cka.PUBLIC_EXPONENT, Cka.MODULUS))
         digest = getattr(hashes, hash_name.upper())()
         try:
             public = rsa.RSAPublicNumbers(*numbers).public_key()
@@ -219,44 +230,47 @@ class KeyWraps:
         except ValueError:
             raise Failed(Ckr.DATA_LEN_RANGE) from None
 
-    def _unwrap_bytes(self, mechanism: Mechanism, by: int, data: bytes) -> bytes:
+    def _unwrap_bytes(self, mechanism: Mechanism, unwrapping_key: int, data: bytes) -> bytes:
+        """Unwrap `data`, and return the plain key value."""
         from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
 
         if mechanism.number in _NATIVE:
-            how = Mechanism(_NATIVE[mechanism.number])
+            native_mechanism = Mechanism(_NATIVE[mechanism.number])
             template = {Cka.CLASS: packed(SECRET), Cka.KEY_TYPE: packed(GENERIC), Cka.EXTRACTABLE: YES}
-            with self._softhsm.temporary("C_UnwrapKey", self._session, how, by, data, len(data), template) as key:
-                return self._value(key)
-        if mechanism.number not in (_PKCS5_PAD, GCM, _OWN_GCM, OAEP, RSA_AES):
+            with self._softhsm.temporary(
+                "C_UnwrapKey", self._session, native_mechanism, unwrapping_key, data, len(data), template
+            ) as key:
+                return self._extract_value(key)
+        if mechanism.number not in (_PKCS5_PAD, GCM, _CLOUDHSM_GCM, OAEP, RSA_AES):
             raise Failed(Ckr.MECHANISM_INVALID)
-        with self._cipher(by, "Decrypt") as decrypt:
+        with self._cipher(unwrapping_key, "Decrypt") as decrypt:
             if mechanism.number == _PKCS5_PAD:
                 return _pkcs5_key_unwrap(lambda block: decrypt(Mechanism(_ECB), block), data)
             if mechanism.number == GCM:
                 return decrypt(mechanism, data)
-            if mechanism.number == _OWN_GCM:
+            if mechanism.number == _CLOUDHSM_GCM:
                 iv = ctypes.create_string_buffer(data[:_GCM_IV_BYTES], _GCM_IV_BYTES)
                 return decrypt(_with_iv(mechanism, iv), data[_GCM_IV_BYTES:])
             if mechanism.number == OAEP:
                 return oaep_decoded(decrypt(Mechanism(RSA_X_509), data), oaep_hash(mechanism))
-            size = len(self._read(by, Cka.MODULUS))
-            between = oaep_decoded(decrypt(Mechanism(RSA_X_509), data[:size]), _inner_hash(mechanism))
+            size = len(self._read(unwrapping_key, Cka.MODULUS))
+            ephemeral_key = oaep_decoded(decrypt(Mechanism(RSA_X_509), data[:size]), _inner_hash(mechanism))
         try:
-            return aes_key_unwrap_with_padding(between, data[size:])
+            return aes_key_unwrap_with_padding(ephemeral_key, data[size:])
         except (InvalidUnwrap, ValueError):
             raise Failed(Ckr.WRAPPED_KEY_INVALID) from None
 
-    def _value(self, key: int) -> bytes:
+    def _extract_value(self, key: int) -> bytes:
         """Return the value of an extractable key, without SoftHSM's zeros: a secret, or a private key as PKCS#8."""
         from cryptography.hazmat.primitives.keywrap import aes_key_unwrap_with_padding
 
-        with self._known_key() as (known, handle):
+        with self._known_key() as (transport_key, handle):
             wrapped = self._softhsm.output("C_WrapKey", self._session, Mechanism(_KWP), handle, key)
-        value = aes_key_unwrap_with_padding(known, wrapped)
+        value = aes_key_unwrap_with_padding(transport_key, wrapped)
         if number_of(self._read(key, Cka.CLASS)) == SECRET:
             return value[: number_of(self._read(key, Cka.VALUE_LEN)) or None]
-        digits = value[1] & 0x7F if value[1] & 0x80 else 0
-        return value[: 2 + digits + (int.from_bytes(value[2 : 2 + digits]) or value[1])]
+        der_length_bytes = value[1] & 0x7F if value[1] & 0x80 else 0
+        return value[: 2 + der_length_bytes + (int.from_bytes(value[2 : 2 + der_length_bytes]) or value[1])]
 
     @contextmanager
     def _known_key(self) -> Iterator[tuple[bytes, int]]:
@@ -268,7 +282,10 @@ class KeyWraps:
 
     @contextmanager
     def _cipher(self, key: int, use: str) -> Iterator[Callable[[Mechanism, bytes], bytes]]:
-        """Encrypt or decrypt with a wrapping key, through a copy in this session that may."""
+        """Yield a function that encrypts or decrypts with a wrapping key; `use` is "Encrypt" or "Decrypt".
+
+        The key itself may not allow that use, so a temporary session copy that does is used.
+        """
 
         def run(mechanism: Mechanism, data: bytes) -> bytes:
             self._softhsm.call(f"C_{use}Init", self._session, mechanism, copy)
@@ -297,7 +314,7 @@ def _inner_hash(mechanism: Mechanism) -> str:
 
 
 def _with_iv(mechanism: Mechanism, iv: ctypes.Array[ctypes.c_char]) -> Mechanism:
-    """Return standard AES-GCM for CloudHSM's own, whose IV is in front of the data."""
+    """Convert CloudHSM's own AES-GCM, whose IV precedes the data, to standard AES-GCM with that IV."""
     return Mechanism(GCM, packed(ctypes.addressof(iv), len(iv), 8 * len(iv), *mechanism.fields(6)[3:]))
 
 

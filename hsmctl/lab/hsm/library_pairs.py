@@ -1,6 +1,8 @@
-"""What CloudHSM's library shows of key pairs and SoftHSM does not: check values, and the points of private EC keys.
+"""Computes the attributes of key pairs that CloudHSM's PKCS#11 library shows and SoftHSM does not.
 
-A point is computed from the key's object file. Callers hold the lock of the module.
+These are the check values, and the EC point of a private key, which is derived from the secret in the key's object
+file. The emulated library (`library.py`) adds them in C_GetAttributeValue and in searches. Callers must hold the HSM's
+module lock (`Node.lock`).
 """
 
 from __future__ import annotations
@@ -20,12 +22,14 @@ ADDED = {
     Form(PUBLIC, EC): (Cka.CHECK_VALUE,),
     Form(PRIVATE, EC): (Cka.CHECK_VALUE, Cka.EC_POINT),
 }
-"""The attributes that SoftHSM lacks. Users have read the point, although the guide's table does not list it."""
+"""The attributes that SoftHSM lacks, by object class and key type. The user guide's table does not list the point of a
+private key, but CloudHSM users have reported reading it."""
 _NAME = (Cka.LABEL, Cka.ID, Cka.EC_PARAMS)
+"""The attributes by which the handle of a private EC key is matched to object files."""
 
 
 class PairValues:
-    """The added attributes of one HSM's keys, for one request."""
+    """Computes the added attributes for one HSM, and caches the file contents during a request."""
 
     def __init__(self, keyring: Keyring, names: ObjectNames) -> None:
         self._keyring = keyring
@@ -38,7 +42,7 @@ class PairValues:
         self._secrets = {}
 
     def of(self, softhsm: SoftHsm, session: int, handle: int, form: Form) -> dict[int, bytes]:
-        """The values for a key; none for a private EC key that is only in a session."""
+        """Return a key's added attributes; empty for a private EC session key, which has no object file."""
         if form == Form(PRIVATE, EC):
             public = self._point(softhsm, session, handle)
         else:
@@ -48,17 +52,18 @@ class PairValues:
         return {}
 
     def _point(self, softhsm: SoftHsm, session: int, handle: int) -> bytes | None:
-        name = tuple(softhsm.read(session, handle, each) or b"" for each in _NAME)
-        if name not in self._secrets:
-            self._secrets[name] = self._read_files(*name)
-        found = self._secrets[name]
-        if len(found) > 1:  # nothing else links a handle to its file
-            found = [each for each in found if handle in softhsm.find(session, {Cka.VALUE: each})]
-        if found:
-            return _point(name[2], found[0])
+        identity = tuple(softhsm.read(session, handle, attribute) or b"" for attribute in _NAME)
+        if identity not in self._secrets:
+            self._secrets[identity] = self._read_files(*identity)
+        candidates = self._secrets[identity]
+        if len(candidates) > 1:  # nothing else links a handle to its file
+            candidates = [secret for secret in candidates if handle in softhsm.find(session, {Cka.VALUE: secret})]
+        if candidates:
+            return _point(identity[2], candidates[0])
         return None
 
     def _read_files(self, label: bytes, key_id: bytes, curve: bytes) -> list[bytes]:
+        """Return the secret values of all stored private keys with this label, id and curve."""
         token_key = self._keyring.token_key
         private_keys = (named.stored for named in self._names.namesakes(label, key_id) if named.object_class == PRIVATE)
         on_curve = (stored for stored in private_keys if decrypted(stored, Cka.EC_PARAMS, token_key) == curve)

@@ -1,7 +1,8 @@
-"""C_FindObjects of the emulated library. Callers hold the lock of the module.
+"""Speeds up C_FindObjects in the emulated CloudHSM library (`library.py`).
 
-Only a search of SoftHSM gives an object its handle, and that reads every object. So the object files say how many
-objects match, and SoftHSM is asked only if the handles that were used last are not all of them.
+Only a SoftHSM search gives an object a handle, and such a search reads every object. So the index of object files
+(`ObjectNames`) first tells how many objects match. If as many recently used handles match, they are the result; only
+otherwise is SoftHSM searched. Callers must hold the HSM's module lock (`Node.lock`).
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class LibrarySearch:
         self._recent[slot].append(handle)
 
     def forget(self) -> None:
-        """Forget all handles, which a restart of the module gives out again."""
+        """Forget all handles, because SoftHSM reuses their numbers after a restart."""
         self._recent.clear()
 
     def find(
@@ -41,8 +42,10 @@ class LibrarySearch:
     ) -> list[int]:
         """Return the handles of the objects with these attributes.
 
-        SoftHSM has no check values of key pairs, so `check_value_of` gives that of a handle. UNCONFIRMED: that the
-        library searches by them, as cloudhsm-cli does.
+        UNCONFIRMED: that the real library searches by check value, as cloudhsm-cli does.
+
+        Args:
+            check_value_of: Returns the check value for a handle; SoftHSM stores none for key pairs.
         """
         user = self._keyring.user_of_slot(slot)
         if user is None or template.get(Cka.TOKEN) != YES or not template.keys() <= _INDEXED or len(template) == 1:
@@ -59,13 +62,13 @@ class LibrarySearch:
             return self._handles(slot, session, template, len(files))
         handles = []
         for object_class, key_id, label in {(file.object_class or 0, file.key_id, file.label) for file in files}:
-            names: dict[int, bytes] = {
+            identity_template: dict[int, bytes] = {
                 Cka.TOKEN: YES,
                 Cka.CLASS: packed(object_class),
                 Cka.ID: key_id,
                 Cka.LABEL: label,
             }
-            handles += self.find(slot, session, names, check_value_of)
+            handles += self.find(slot, session, identity_template, check_value_of)
         return [handle for handle in handles if check_value_of(handle) == check_value]
 
     def _handles(self, slot: int, session: int, template: dict[int, bytes], count: int) -> list[int]:

@@ -1,6 +1,8 @@
-"""The templates that CloudHSM's PKCS#11 library takes, and its defaults (user guide, PKCS#11 attributes and key types).
+"""Checks PKCS#11 templates as CloudHSM's library does, and fills in its defaults.
 
-Return values that the guide does not give are those that Princemachiavelli/cakeys reports for hsm2m.medium.
+The emulated library (`library.py`) calls this before it passes a template to SoftHSM, which accepts more. The rules are
+from the user guide (PKCS#11 attributes and key types). Return values that the guide does not give are those that
+Princemachiavelli/cakeys reports for hsm2m.medium. The first constants are CKO_* and CKK_* numbers.
 """
 
 from __future__ import annotations
@@ -29,17 +31,18 @@ _FIPS_GENERIC_BYTES = 14
 """UNCONFIRMED: 1 byte is known to fail in FIPS mode and 16 to work; 112 bits is NIST's minimum."""
 _USES = (Cka.ENCRYPT, Cka.DECRYPT, Cka.WRAP, Cka.UNWRAP, Cka.SIGN, Cka.VERIFY, Cka.DERIVE)
 _SET_BY_THE_HSM = {Cka.LOCAL, Cka.NEVER_EXTRACTABLE, Cka.ALWAYS_SENSITIVE, Cka.CHECK_VALUE}
-_UNKNOWN = {Cka.COPYABLE, Cka.ALWAYS_AUTHENTICATE, Cka.ALLOWED_MECHANISMS, Cka.KEY_GEN_MECHANISM}
+_UNSUPPORTED_ATTRIBUTES = {Cka.COPYABLE, Cka.ALWAYS_AUTHENTICATE, Cka.ALLOWED_MECHANISMS, Cka.KEY_GEN_MECHANISM}
 _NOT_IN_CLASS = {
     PUBLIC: {Cka.DECRYPT, Cka.UNWRAP, Cka.SIGN, Cka.SENSITIVE, Cka.EXTRACTABLE, Cka.WRAP_WITH_TRUSTED, Cka.VALUE_LEN},
     PRIVATE: {Cka.ENCRYPT, Cka.WRAP, Cka.VERIFY, Cka.TRUSTED, Cka.VALUE_LEN},
     SECRET: set(),
 }
-_LONGEST: dict[int, int] = {Cka.LABEL: 127, Cka.ID: 128, Cka.VALUE: 32 * 1024}
+"""For each class of key, the attributes that it cannot have."""
+_MAX_VALUE_BYTES: dict[int, int] = {Cka.LABEL: 127, Cka.ID: 128, Cka.VALUE: 32 * 1024}
 
 
 class Call(Enum):
-    """The columns of the guide's attribute tables."""
+    """What a template is used for. These are the columns of the user guide's attribute tables."""
 
     GENERATE = auto()
     CREATE = auto()
@@ -56,15 +59,15 @@ class Form(NamedTuple):
 
     @classmethod
     def of(cls, template: Template) -> Form:
-        """The form that a template names."""
+        """Read the class and key type from a template; each is None if it is not given."""
         return cls(number_of(template.get(Cka.CLASS)), number_of(template.get(Cka.KEY_TYPE)))
 
 
 def has_attribute(call: Call, form: Form, attribute: int) -> bool:
-    """Whether a call may name an attribute, with any value."""
+    """Return whether CloudHSM allows the attribute, with any value, for this call, class and key type."""
     if form.object_class not in _NOT_IN_CLASS:
         return True
-    if attribute in _NOT_IN_CLASS[form.object_class] or attribute in _UNKNOWN:
+    if attribute in _NOT_IN_CLASS[form.object_class] or attribute in _UNSUPPORTED_ATTRIBUTES:
         return False
     match attribute:
         case Cka.ENCRYPT | Cka.DECRYPT | Cka.WRAP | Cka.UNWRAP:
@@ -78,7 +81,7 @@ def has_attribute(call: Call, form: Form, attribute: int) -> bool:
 
 
 def key_template(call: Call, form: Form, template: Template, *, fips: bool) -> dict[int, bytes]:
-    """The template for SoftHSM, with CloudHSM's defaults; raises Failed if CloudHSM refuses it."""
+    """Return the template with CloudHSM's defaults added. Raises CallFailed if CloudHSM refuses it."""
     if form.object_class not in _NOT_IN_CLASS:
         raise Failed(Ckr.TEMPLATE_INCOMPLETE)
     for attribute, value in template.items():
@@ -100,7 +103,7 @@ def check_certificate(template: Template) -> None:
     """Raise Failed if certificate storage refuses this template."""
     if not template.get(Cka.SUBJECT):
         raise Failed(Ckr.TEMPLATE_INCOMPLETE)
-    too_long = any(len(template.get(attribute, b"")) > most for attribute, most in _LONGEST.items())
+    too_long = any(len(template.get(attribute, b"")) > max_bytes for attribute, max_bytes in _MAX_VALUE_BYTES.items())
     if too_long or any(template.get(flag, NO) != NO for flag in (Cka.PRIVATE, Cka.TRUSTED, Cka.COPYABLE)):
         raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
 
@@ -108,12 +111,12 @@ def check_certificate(template: Template) -> None:
 def _check_attribute(call: Call, form: Form, attribute: int, value: bytes) -> None:
     if attribute in _SET_BY_THE_HSM or (attribute, call) == (Cka.SENSITIVE, Call.DERIVE):
         raise Failed(Ckr.ATTRIBUTE_READ_ONLY)
-    if attribute in _UNKNOWN:
+    if attribute in _UNSUPPORTED_ATTRIBUTES:
         raise Failed(Ckr.ATTRIBUTE_TYPE_INVALID)
     if not has_attribute(call, form, attribute):
         raise Failed(Ckr.TEMPLATE_INCONSISTENT)
     must_be_true = attribute in (Cka.PRIVATE, Cka.SENSITIVE) or (attribute, call) == (Cka.EXTRACTABLE, Call.DERIVE)
-    if (must_be_true and value == NO) or (attribute == Cka.LABEL and len(value) > _LONGEST[Cka.LABEL]):
+    if (must_be_true and value == NO) or (attribute == Cka.LABEL and len(value) > _MAX_VALUE_BYTES[Cka.LABEL]):
         raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
 
 

@@ -1,7 +1,8 @@
-"""Limits of CloudHSM that SoftHSM does not have: key sizes, and the number of keys and users.
+"""Enforces the limits of CloudHSM that SoftHSM lacks: key sizes, and the numbers of keys and users.
 
-The numbers are from the user guide (AWS CloudHSM quotas). They count for a cluster and so for each of its HSMs, which
-have the same contents. Both keys of a pair count, because each has a handle; AWS does not document this.
+An emulated HSM runs these checks before it creates a key or user. The numbers are from the user guide (AWS CloudHSM
+quotas). They apply to a cluster, and so to each of its HSMs, which have the same contents. Both keys of a pair count,
+because each has a handle; AWS does not document this.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ def check_size(wanted: Mapping[str, Any]) -> None:
         raise Refused("CKR_KEY_SIZE_RANGE", f"CloudHSM makes no {kind} key of size {size}")
 
 
-def check_user_fits(users: HsmUsers, most: Limits) -> None:
+def check_user_fits(users: HsmUsers, hsm_limits: Limits) -> None:
     """Check that the HSM can have one more user."""
-    if len(users.all()) >= most.users:
-        raise Conflict("cannot add a user", f"an HSM of this type holds {most.users} users", "delete one first")
+    if len(users.all()) >= hsm_limits.users:
+        raise Conflict("cannot add a user", f"an HSM of this type holds {hsm_limits.users} users", "delete one first")
 
 
 class KeyLimits:
@@ -56,7 +57,7 @@ class KeyLimits:
         self.check_room(int(not paired), int(paired))
 
     def check_room(self, single: int, pairs: int) -> None:
-        """Check that the HSM can store so many more single keys and key pairs."""
+        """Raise Refused unless the HSM has room for `single` more secret keys and `pairs` more key pairs."""
         files = [(token, name) for token in self._tokens.iterdir() for name in object_files(token)]
         if len(files) + single + 2 * pairs > self.most.keys:
             raise Refused("CKR_DEVICE_MEMORY", f"the HSM holds {self.most.keys} keys")
@@ -66,8 +67,8 @@ class KeyLimits:
             raise Refused("CKR_DEVICE_MEMORY", f"the HSM holds {self.most.asymmetric} asymmetric keys")
 
     def _count_pair_keys(self, files: list[tuple[Path, str]]) -> int:
-        known = self._is_pair
-        self._is_pair = {name: known[name] if name in known else _is_pair_key(token, name) for token, name in files}
+        cached = self._is_pair
+        self._is_pair = {name: cached[name] if name in cached else _is_pair_key(token, name) for token, name in files}
         return sum(self._is_pair.values())
 
 

@@ -1,7 +1,9 @@
-"""The network server of one HSM: listens on the HSM's address, with two TLS layers and one thread for each connection.
+"""The network server of one emulated HSM, with one thread for each client connection.
 
-The outer layer has a self-signed certificate like AWS's and requests one from the client. The inner layer has the
-certificate of the HSM, issued by the customer CA after the cluster is initialized.
+Like a real HSM, it uses TLS inside TLS. The outer layer has a self-signed certificate like AWS's, and requests one from
+the client. The inner layer has the HSM's certificate, which the customer's CA issues when the cluster is initialized.
+Connections from the lab's own address are exempt from mutual TLS and from injected network faults. `connection.py`
+answers the requests.
 """
 
 from __future__ import annotations
@@ -40,7 +42,11 @@ class Listener:
     """Accepts connections to one HSM for as long as its process lives."""
 
     def __init__(self, hsm: Administration, block: Callable[[socket.socket], bool] = block_clients) -> None:
-        """Serve an HSM; `block` blocks clients from a socket, or returns False if that is not possible."""
+        """Prepare the server for an HSM.
+
+        Args:
+            block: Makes the kernel drop the packets of clients on a socket; returns False if that is not possible.
+        """
         self._hsm = hsm
         self._node = hsm.node
         self._block = block
@@ -49,7 +55,7 @@ class Listener:
         self._blocked_hosts: Sequence[str] = ()
         """The client hosts to reset while others may connect; the kernel cannot tell their packets apart."""
         self._listening: socket.socket | None = None
-        self._plain: set[nested_tls.Stream] = set()
+        self._connections_without_mtls: set[nested_tls.Stream] = set()
         """Connections without a client certificate, except those of the lab itself."""
         self._count_lock = threading.Lock()
         self.connections = 0
@@ -59,11 +65,14 @@ class Listener:
         hsm.on_policy_change = self.certify
 
     def apply_network_faults(self) -> None:
-        """Apply the network faults in the folder: a false outer certificate, or blocked clients."""
+        """Apply the faults that files in the HSM's folder set: a false outer certificate, or blocked clients.
+
+        The file `closed` lists the client hosts to block; if it is empty, all clients are blocked.
+        """
         folder = self._node.folder
-        shown = folder.foreign_certificate if folder.foreign_certificate.exists() else folder.outer_certificate
-        self._outer = _context(shown)
-        self._outer.load_verify_locations(shown)
+        certificate = folder.foreign_certificate if folder.foreign_certificate.exists() else folder.outer_certificate
+        self._outer = _tls_context(certificate)
+        self._outer.load_verify_locations(certificate)
         self._outer.verify_mode = ssl.CERT_OPTIONAL
         closed = folder.closed.exists()
         self._blocked_hosts = folder.closed.read_text().split() if closed else ()
@@ -82,17 +91,17 @@ class Listener:
         """
         folder = self._node.folder
         policies = self._hsm.policies
-        shown = next((path for path in (folder.false_certificate, folder.certificate) if path.exists()), None)
-        self._inner = self._near = _context(shown) if shown else self._outer
+        certificate = next((path for path in (folder.false_certificate, folder.certificate) if path.exists()), None)
+        self._inner = self._inner_for_lab = _tls_context(certificate) if certificate else self._outer
         enforced = policies.enforcement is Enforcement.CLUSTER
-        if shown and policies.anchors:
-            self._inner = _context(shown)
+        if certificate and policies.anchors:
+            self._inner = _tls_context(certificate)
             self._inner.verify_mode = ssl.CERT_REQUIRED if enforced else ssl.CERT_OPTIONAL
             self._inner.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-            self._inner.load_verify_locations(cadata="".join(each.certificate for each in policies.anchors))
+            self._inner.load_verify_locations(cadata="".join(anchor.certificate for anchor in policies.anchors))
         if enforced:
-            for plain in tuple(self._plain):
-                plain.close()
+            for connection in tuple(self._connections_without_mtls):
+                connection.close()
 
     def start(self) -> None:
         """Start to accept connections.
@@ -105,7 +114,7 @@ class Listener:
         threading.Thread(target=self._accept, args=(self._listening,), daemon=True).start()
 
     @contextmanager
-    def _counted(self) -> Iterator[None]:
+    def _count_connection(self) -> Iterator[None]:
         """Count a connection while it is open."""
         self._count(1)
         try:
@@ -120,19 +129,19 @@ class Listener:
     def _accept(self, listening: socket.socket) -> None:
         while True:
             connection, _ = listening.accept()
-            threading.Thread(target=self._answer, args=(connection,), daemon=True).start()
+            threading.Thread(target=self._handle_connection, args=(connection,), daemon=True).start()
 
-    def _answer(self, connection: socket.socket) -> None:
+    def _handle_connection(self, connection: socket.socket) -> None:
         """Serve one client until it disconnects; errors of TLS or protocol end the connection."""
-        with closing(connection), self._counted():
+        with closing(connection), self._count_connection():
             try:
-                near = connection.getpeername()[0] == lab_address(connection.getsockname()[0])
-                if not near and self._is_blocked(connection):
+                from_lab = connection.getpeername()[0] == lab_address(connection.getsockname()[0])
+                if not from_lab and self._is_blocked(connection):
                     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
                     return
-                inner = self._near if near else self._inner
-                with closing(nested_tls.accept(connection, self._outer, inner, _HANDSHAKE_SECONDS)) as layers:
-                    self._serve(layers, near=near)
+                inner = self._inner_for_lab if from_lab else self._inner
+                with closing(nested_tls.accept(connection, self._outer, inner, _HANDSHAKE_SECONDS)) as stream:
+                    self._serve(stream, from_lab=from_lab)
             except (OSError, Malformed, Refused):
                 return
 
@@ -142,20 +151,20 @@ class Listener:
         lab = LabFolder(self._node.folder.path.parents[1])
         return host_of_connection(lab, connection.getpeername()[1], PORT) in self._blocked_hosts
 
-    def _serve(self, layers: nested_tls.Stream, *, near: bool) -> None:
+    def _serve(self, stream: nested_tls.Stream, *, from_lab: bool) -> None:
         """Answer requests until the client disconnects or mTLS enforcement closes the connection."""
-        mutual = layers.peer_certificate is not None
-        if not (mutual or near):
-            self._plain.add(layers)
+        mutual = stream.peer_certificate is not None
+        if not (mutual or from_lab):
+            self._connections_without_mtls.add(stream)
         try:
-            visit = _ConnectionHandler(self._hsm, layers.write, mutual=mutual)
-            serve(layers.read_exactly, visit.write, visit.conversation)
+            handler = _ConnectionHandler(self._hsm, stream.write, mutual=mutual)
+            serve(stream.read_exactly, handler.write, handler.conversation)
         finally:
-            self._plain.discard(layers)
+            self._connections_without_mtls.discard(stream)
 
 
 class _ConnectionHandler:
-    """One connection: its login state, and the last change that it reported."""
+    """Connects one client to the HSM's operations, and delays answers until changes are replicated."""
 
     def __init__(self, hsm: Administration, write: Callable[[bytes], None], *, mutual: bool) -> None:
         node = hsm.node
@@ -163,15 +172,18 @@ class _ConnectionHandler:
         self._node = node
         self._write = write
         self._client = hsm.new_client(mutual=mutual)
-        self._reported = 0
+        self._last_report_number = 0
         self.conversation = ClientConnection(
             node.module,
             version=__version__,
             operations={
                 **{name: _agent_operation(name) for name in _READING},
-                **{name: self._reporting(_agent_operation(name), self._check) for name in _CREATING},
-                **{name: self._reporting(_agent_operation(name), _no_check, destroys=True) for name in _DESTROYING},
-                "change": self._reporting(_agent_operation("change"), _no_check, rewrites=True),
+                **{name: self._with_change_report(_agent_operation(name), self._check_key_limit) for name in _CREATING},
+                **{
+                    name: self._with_change_report(_agent_operation(name), _no_check, destroys=True)
+                    for name in _DESTROYING
+                },
+                "change": self._with_change_report(_agent_operation("change"), _no_check, rewrites=True),
             },
             listings=LISTINGS,
             authenticate=self._authenticate,
@@ -185,18 +197,18 @@ class _ConnectionHandler:
 
     def write(self, data: bytes) -> None:
         """Send an answer after the other HSMs have the changes of the request."""
-        self._node.wait_replicated(self._reported)
+        self._node.wait_replicated(self._last_report_number)
         time.sleep(self._node.delay)
         self._write(data)
 
     def _authenticate(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:
         return self._hsm.log_in_crypto_user(self._client, user, password, token.get("tokens"))
 
-    def _check(self, arguments: Mapping[str, Any]) -> None:
+    def _check_key_limit(self, arguments: Mapping[str, Any]) -> None:
         """Check that CloudHSM has room for the key."""
         self._node.key_limits.check(arguments)
 
-    def _reporting(
+    def _with_change_report(
         self, operation: TokenOperation, check: _Check, *, destroys: bool = False, rewrites: bool = False
     ) -> TokenOperation:
         """Wrap an operation so that it reports the object files that it created, rewrote or deleted."""
@@ -207,13 +219,13 @@ class _ConnectionHandler:
             try:
                 return operation(module, session, arguments)
             finally:
-                self._reported = self._node.finish(call)
+                self._last_report_number = self._node.finish(call)
 
         return run
 
 
 def _agent_operation(name: str) -> TokenOperation:
-    """An operation of the agent, imported on first use to keep idle HSM processes small."""
+    """Return a PKCS#11 operation of hsmctl's agent, imported on first use to keep idle HSMs small."""
 
     def run(module: Module, session: ModuleSession, arguments: Mapping[str, Any]) -> Mapping[str, object]:
         from hsmctl.agent.operations import OPERATIONS
@@ -238,7 +250,7 @@ _READING = (
 """The operations that do not change the token."""
 
 
-def _context(certificate: Path) -> ssl.SSLContext:
+def _tls_context(certificate: Path) -> ssl.SSLContext:
     """A TLS server context with the key and certificate in a file."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)

@@ -1,4 +1,9 @@
-"""One HSM as the supervisor manages it: its folder, its process, and changes to both while it runs."""
+"""One emulated HSM as seen by the supervisor, the lab's main process.
+
+`Fleet` keeps a `ManagedHsm` for each HSM. It starts and stops the HSM's process, and sends it changes of users,
+policies and certificates. While the process is not running, changes of users and policies are written to its folder
+instead.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +39,7 @@ class Behavior:
     delay: float = 0.0
     """Seconds by which every answer is delayed."""
     frozen: bool = False
+    """Whether the process is suspended with SIGSTOP."""
 
 
 @dataclass(slots=True)
@@ -41,10 +47,11 @@ class ManagedHsm:
     """One HSM."""
 
     place: HsmPlace
+    """The HSM's id, cluster, zone and address."""
     folder: NodeFolder
     process: NodeProcess | None = None
     reported_state: ProcessState | None = None
-    """The state to report while the process is being changed."""
+    """Overrides the state while the process is being changed, or after its creation has failed."""
     lock: threading.Lock = field(default_factory=threading.Lock)
     """Held during changes of its process or folder."""
 
@@ -61,7 +68,7 @@ class ManagedHsm:
         return self.process if self.process and self.process.alive else None
 
     def observed(self) -> ProcessState:
-        """The state of the process, after checking that it answers."""
+        """Return the state of the process, after a ping to check that it answers."""
         state = self.state
         process = self.running
         if state is not ProcessState.RUNNING or process is None:
@@ -106,7 +113,7 @@ class ManagedHsm:
             self.stop()
 
     def counts(self) -> Mapping[str, Any] | None:
-        """Its number of `objects` and `sessions`, and its `users`; None if it does not answer."""
+        """Return the HSM's `users` and its numbers of objects and sessions; None if it does not answer."""
         process = self.running
         if process is None:
             return None
@@ -134,10 +141,9 @@ class ManagedHsm:
                 _log.warning("%s loads its new certificate only after a restart: %s", self.place.hsm_id, error)
 
     def put_user(self, name: str, user: User | None, place: int) -> None:
-        """Set the user with this name; None removes it.
+        """Store a user at the position `place` in the HSM's user list, or remove the user if None.
 
-        Raises:
-            Unreachable: the process does not answer.
+        Raises Unreachable if the process does not answer.
         """
         with self.lock:
             if process := self.running:
@@ -168,7 +174,7 @@ class ManagedHsm:
             process.call("expire", _ANSWER_SECONDS)
 
     def described(self, state: ProcessState) -> Mapping[str, object]:
-        """The HSM in the lab's status, with this state."""
+        """Return the HSM's entry for `hsmctl lab status`, with this state."""
         process = self.running
         return {
             "hsm_id": self.place.hsm_id,

@@ -1,4 +1,8 @@
-"""The two locks of an HSM's PKCS#11 module: one for each call, one for a restart of the module."""
+"""The two locks around SoftHSM, the PKCS#11 module in the process of an emulated HSM.
+
+`ModuleLock` is held for each call into SoftHSM and for direct access to its object files. `RestartLock` keeps a restart
+of SoftHSM from interrupting a request. `Node` has one of each.
+"""
 
 from __future__ import annotations
 
@@ -14,36 +18,36 @@ from hsmctl.lab.hsm.softhsm import notify_processes
 class ModuleLock:
     """A lock that also makes SoftHSM notice changed object files before the next call.
 
-    SoftHSM reads a folder again only after its counter was increased. Files that are copied or removed by hand do not
-    increase it, so this lock compares the folder's modification time. When SoftHSM creates an object, it can also miss
-    files that arrived shortly before; `look_again` covers this case.
+    SoftHSM rereads a token's folder only after its change counter was increased. Files that are copied or removed by
+    hand do not increase it, so this lock watches the folder's modification time. When SoftHSM creates an object, it can
+    also miss files that arrived shortly before; `force_rescan` covers this case.
     """
 
     def __init__(self, tokens: Path) -> None:
         self._tokens = tokens
         self._lock = threading.Lock()
-        self._seen: dict[Path, int] = {}
+        self._notified_times: dict[Path, int] = {}
 
     def __enter__(self) -> None:
         self._lock.acquire()
-        for token, changed in self._changes():
-            if self._seen.get(token) != changed:
+        for token, modified_ns in self._modification_times():
+            if self._notified_times.get(token) != modified_ns:
                 with suppress(OSError):  # locked or removed: tried again at the next call
                     notify_processes(token)
-                    self._seen[token] = changed
+                    self._notified_times[token] = modified_ns
 
     def __exit__(self, *_: object) -> None:
         self._lock.release()
 
     def look_again(self) -> None:
         """Make SoftHSM read every folder again before the next call; the lock must be held."""
-        self._seen.clear()
+        self._notified_times.clear()
 
     def close(self) -> None:
-        """Take the lock for good."""
+        """Acquire the lock and never release it, so that no call runs during the shutdown."""
         self._lock.acquire()
 
-    def _changes(self) -> Iterator[tuple[Path, int]]:
+    def _modification_times(self) -> Iterator[tuple[Path, int]]:
         """Each token's folder and its modification time."""
         with suppress(FileNotFoundError), os.scandir(self._tokens) as entries:
             for entry in entries:

@@ -1,7 +1,8 @@
-"""New AES, RSA and EC keys as stored objects, with the attributes that SoftHSM gives the keys it generates.
+"""Builds AES, RSA and EC keys as SoftHSM object files, without calling SoftHSM.
 
-SoftHSM rewrites the file of a new key once for each attribute, and reads the whole folder for each key. That is too
-slow for thousands of seed keys.
+`seed_keys.py` uses this for the keys with which a lab starts. SoftHSM rewrites the file of a new key once for each
+attribute and reads the whole folder for each key, which is too slow for thousands of keys. The objects have the same
+attributes as keys that SoftHSM generates.
 """
 
 from __future__ import annotations
@@ -43,35 +44,42 @@ _FLAGS = {
     "copyable": 0x171,
     "always-authenticate": 0x202,
 }
-_ALL = "token private local modifiable copyable destroyable"
-_HIDDEN = "sensitive always-sensitive never-extractable"
-_ON = {CKO_SECRET_KEY: f"{_ALL} {_HIDDEN}", CKO_PUBLIC_KEY: _ALL, CKO_PRIVATE_KEY: f"{_ALL} {_HIDDEN}"}
-_OFF = {
+_COMMON_FLAGS = "token private local modifiable copyable destroyable"
+_SENSITIVE_FLAGS = "sensitive always-sensitive never-extractable"
+_TRUE_FLAGS = {
+    CKO_SECRET_KEY: f"{_COMMON_FLAGS} {_SENSITIVE_FLAGS}",
+    CKO_PUBLIC_KEY: _COMMON_FLAGS,
+    CKO_PRIVATE_KEY: f"{_COMMON_FLAGS} {_SENSITIVE_FLAGS}",
+}
+_FALSE_FLAGS = {
     CKO_SECRET_KEY: "encrypt decrypt wrap unwrap sign verify derive extractable wrap-with-trusted trusted",
     CKO_PUBLIC_KEY: "encrypt wrap verify verify-recover derive trusted",
     CKO_PRIVATE_KEY: "decrypt unwrap sign sign-recover derive extractable wrap-with-trusted always-authenticate",
 }
 """By class: the boolean attributes that are false, unless they are uses of the key."""
-_OF_KEYS = {0x110: Kind.BYTES, 0x111: Kind.BYTES, 0x40000600: Kind.MECHANISMS}
+_EMPTY_IN_ALL_KEYS = {0x110: Kind.BYTES, 0x111: Kind.BYTES, 0x40000600: Kind.MECHANISMS}
 """CKA_START_DATE, CKA_END_DATE, CKA_ALLOWED_MECHANISMS."""
-_OF_PAIRS = {0x101: Kind.BYTES, 0x129: Kind.BYTES}
+_EMPTY_IN_PAIRS = {0x101: Kind.BYTES, 0x129: Kind.BYTES}
 """CKA_SUBJECT, CKA_PUBLIC_KEY_INFO."""
 _WRAP_TEMPLATE = {0x40000211: Kind.MAP}
 _UNWRAP_TEMPLATE = {0x40000212: Kind.MAP}
 _EMPTY = {
-    CKO_SECRET_KEY: _OF_KEYS | _WRAP_TEMPLATE | _UNWRAP_TEMPLATE,
-    CKO_PUBLIC_KEY: _OF_KEYS | _OF_PAIRS | _WRAP_TEMPLATE,
-    CKO_PRIVATE_KEY: _OF_KEYS | _OF_PAIRS | _UNWRAP_TEMPLATE,
+    CKO_SECRET_KEY: _EMPTY_IN_ALL_KEYS | _WRAP_TEMPLATE | _UNWRAP_TEMPLATE,
+    CKO_PUBLIC_KEY: _EMPTY_IN_ALL_KEYS | _EMPTY_IN_PAIRS | _WRAP_TEMPLATE,
+    CKO_PRIVATE_KEY: _EMPTY_IN_ALL_KEYS | _EMPTY_IN_PAIRS | _UNWRAP_TEMPLATE,
 }
 """The attributes that exist without a value, by class."""
 
 
 def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
-    """A secret key, or a public and a private key in this order; not extractable, and with the uses that it names."""
+    """Generate a secret key, or a public and a private key in this order.
+
+    The keys allow the uses that `spec` names and are not extractable. Their values are encrypted with `token_key`.
+    """
     if spec.kind is KeyKind.AES:
         secret = secrets.token_bytes(int(spec.size) // 8)
         values = {CKA_VALUE: secret, CKA_CHECK_VALUE: secret_check_value(spec.kind, secret)}
-        return (_object(spec, CKO_SECRET_KEY, {CKA_VALUE_LEN: len(secret)}, values, token_key),)
+        return (_build_object(spec, CKO_SECRET_KEY, {CKA_VALUE_LEN: len(secret)}, values, token_key),)
     if spec.kind is KeyKind.RSA:
         (public, private) = new_rsa_pair(int(spec.size))
         size = {_CKA_MODULUS_BITS: int(spec.size)}
@@ -79,12 +87,12 @@ def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
         (public, private) = new_ec_pair(CURVES[spec.size])
         size = {}
     return (
-        _object(spec, CKO_PUBLIC_KEY, size, public, token_key),
-        _object(spec, CKO_PRIVATE_KEY, {}, private, token_key),
+        _build_object(spec, CKO_PUBLIC_KEY, size, public, token_key),
+        _build_object(spec, CKO_PRIVATE_KEY, {}, private, token_key),
     )
 
 
-def _object(
+def _build_object(
     spec: KeySpec, object_class: int, size: Mapping[int, int], values: Values, token_key: bytes
 ) -> StoredObject:
     uses = (spec.attributes or attributes_for(spec.kind))[HALVES[CLASSES[object_class]]]
@@ -93,9 +101,9 @@ def _object(
         CKA_KEY_TYPE: number_attribute(key_attributes.NUMBERS[spec.kind]),
         _CKA_KEY_GEN_MECHANISM: number_attribute(_MECHANISMS[spec.kind]),
         **{code: number_attribute(value) for code, value in size.items()},
-        **{_FLAGS[name]: boolean_attribute(on=True) for name in _ON[object_class].split()},
-        **{_FLAGS[name]: boolean_attribute(on=uses.get(name, False)) for name in _OFF[object_class].split()},
+        **{_FLAGS[name]: boolean_attribute(on=True) for name in _TRUE_FLAGS[object_class].split()},
+        **{_FLAGS[name]: boolean_attribute(on=uses.get(name, False)) for name in _FALSE_FLAGS[object_class].split()},
         **{code: Attribute(kind, b"") for code, kind in _EMPTY[object_class].items()},
     }
-    named = {**values, CKA_LABEL: spec.label, CKA_ID: spec.key_id}
-    return StoredObject(1, attributes | stored_values(StoredObject(1, attributes), named, token_key))
+    plain_values = {**values, CKA_LABEL: spec.label, CKA_ID: spec.key_id}
+    return StoredObject(1, attributes | stored_values(StoredObject(1, attributes), plain_values, token_key))

@@ -1,6 +1,11 @@
-"""One HSM: its folder, PKCS#11 module, keys, users and reports to the supervisor.
+"""The core of an emulated HSM's process (a "node"): its folder, SoftHSM module, keys and users.
 
-Imports little, because there can be 32 of these processes.
+Each crypto user has a SoftHSM token. Calls that create or delete objects are enclosed in `begin` and `finish`, which
+find the affected object files and send a numbered report to the supervisor, the lab's main process. The supervisor
+replicates the files to the other HSMs and acknowledges the number. Until then the report stays in the outbox on disk,
+so it survives a crash.
+
+This module imports little, because there can be 32 of these processes.
 """
 
 from __future__ import annotations
@@ -41,7 +46,8 @@ class TrackedCall(NamedTuple):
     entry: ChangeReport
     before: frozenset[str]
     change_times: frozenset[tuple[str, int]] | None = None
-    """For a call that rewrites objects; these are replicated as new ones are."""
+    """The files' modification times before a call that rewrites objects; otherwise None. Rewritten objects are
+    replicated like new ones."""
 
 
 class Node:
@@ -107,12 +113,12 @@ class Node:
         return 0
 
     def count_owned(self, user: str) -> int:
-        """The number of objects that a user owns; its token also has a copy of each key that is shared with it."""
+        """Count the objects that a user owns, without the copies of keys that others have shared."""
         with self.lock:
             return self.count_objects(user) - sum(user in key.sharers for key in self.keyring.visible(user))
 
     def end_sharing(self, user: str) -> None:
-        """Take the shared keys from a user who is deleted. What becomes of them on AWS is UNCONFIRMED."""
+        """Unshare all keys from a user who is being deleted. What AWS does with them is UNCONFIRMED."""
         with self.lock:
             for key in self.keyring.visible(user):
                 self.keyring.unshare(key, user)
@@ -131,11 +137,11 @@ class Node:
         with self.lock:
             self.record = provision.add_token(self.folder, user)
             # A separate thread: SoftHSM leaves errors in OpenSSL's queue, which TLS in this thread would read.
-            with ThreadPoolExecutor(1) as apart:
-                apart.submit(self._restart_module).result()
-            kept = tuple(self._sessions)
+            with ThreadPoolExecutor(1) as executor:
+                executor.submit(self._restart_module).result()
+            logged_in_users = tuple(self._sessions)
             self._sessions = {}
-            for name in kept:
+            for name in logged_in_users:
                 self._log_in(name)
             for reopen in reopeners:
                 reopen()
@@ -147,10 +153,13 @@ class Node:
     def make(
         self, user: str, wanted: Mapping[str, Any], set_attributes: Callable[[tuple[str, ...]], None]
     ) -> tuple[str, ...]:
-        """Create a key or key pair of a user; `set_attributes` changes it before replication. Returns its object files.
+        """Create a key or key pair for a user, wait for its replication, and return its object file names.
 
-        Raises:
-            Refused: the HSM is full, or the key is not allowed, or `set_attributes` failed; then no key is created.
+        Raises Refused if the HSM is full, the key is not allowed, or `set_attributes` fails; then no key is created.
+
+        Args:
+            key_request: The arguments of cloudhsm-cli's request.
+            set_attributes: Called with the new object files, to change them before they are replicated.
         """
         from hsmctl.agent.operations_create import generate
 
@@ -172,8 +181,8 @@ class Node:
                     remove_object(self.folder.tokens / user, name)
                 raise
             finally:
-                number = self.finish(call)
-        self.wait_replicated(number)
+                report_number = self.finish(call)
+        self.wait_replicated(report_number)
         return tuple(name for name in names if (self.folder.tokens / user / name).exists())
 
     def begin(self, user: str, *, destroys: bool = False, rewrites: bool = False) -> TrackedCall:
@@ -184,7 +193,7 @@ class Node:
         return TrackedCall(self._outbox.begin(user, destroys=destroys), before, times)
 
     def finish(self, call: TrackedCall) -> int:
-        """Report the objects that the call created or deleted; returns the number of the report, 0 without changes."""
+        """Report the objects that the call changed, and return the report's number; 0 if there are none."""
         after = set(object_files(self.folder.tokens / call.entry.user))
         if call.entry.destroys:
             for name in call.before - after:
@@ -203,7 +212,12 @@ class Node:
         return entry.number
 
     def replicated(self, number: int, *, settled: bool) -> None:
-        """Note that the reports up to this number are replicated or, if not settled, that replication has to wait."""
+        """Release the answers that wait for the reports up to this number.
+
+        Args:
+            settled: True if all HSMs have the changes, so that the reports can be deleted; False if replication is
+                delayed.
+        """
         if settled:
             self._outbox.settle(number)
         with self._replication:
@@ -216,27 +230,31 @@ class Node:
             self._replication.wait_for(lambda: self._replicated >= number, REPLICATION_SECONDS)
 
     def snapshot(self, destination: Path, earlier: Path | None) -> None:
-        """Copy tokens, users and policies to a new folder; `earlier` as for `copy_tokens`."""
+        """Copy tokens, users and policies to a new folder.
+
+        Args:
+            earlier: The tokens folder of an earlier backup; unchanged files become hard links to it.
+        """
         with self.lock:
             copy_tokens(self.folder.tokens, destination / "tokens", earlier)
             copy_administration(self.folder, NodeFolder(destination))
 
     def _repair(self) -> list[ChangeReport]:
         """Repair the folder after a killed process, and log it; returns the reports that are not replicated yet."""
-        for sentence in repair_tokens(self.folder.tokens, self.folder.backups, self.folder.quarantine):
-            self.send_event({"event": "said", "text": sentence})
-        known = [self._completed_report(entry) if entry.interrupted else entry for entry in self._outbox.unsettled()]
-        return [entry for entry in known if entry.names]
+        for log_line in repair_tokens(self.folder.tokens, self.folder.backups, self.folder.quarantine):
+            self.send_event({"event": "said", "text": log_line})
+        reports = [self._completed_report(entry) if entry.interrupted else entry for entry in self._outbox.unsettled()]
+        return [entry for entry in reports if entry.names]
 
     def _completed_report(self, entry: ChangeReport) -> ChangeReport:
         """Return the report of an interrupted call, with the objects that it completed."""
         token = self.folder.tokens / entry.user
         quarantine = self.folder.quarantine / entry.user
         token_key = bytes.fromhex(self.record.token_key)
-        for sentence in quarantine_incomplete_pairs(token, entry.names or (), token_key, quarantine):
-            self.send_event({"event": "said", "text": sentence})
-        there = set(object_files(token))
-        return self._outbox.finish(entry, tuple(name for name in entry.names or () if name in there))
+        for log_line in quarantine_incomplete_pairs(token, entry.names or (), token_key, quarantine):
+            self.send_event({"event": "said", "text": log_line})
+        existing_files = set(object_files(token))
+        return self._outbox.finish(entry, tuple(name for name in entry.names or () if name in existing_files))
 
     def _sessions_of_others(self, slot: int) -> Iterator[int]:
         """Yield a logged-in session of each user who has objects, except for the user of this slot."""

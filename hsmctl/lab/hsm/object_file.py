@@ -1,7 +1,8 @@
-"""The format of SoftHSM 2's object files (`*.object` and `token.object`).
+"""Parses and writes SoftHSM 2's object files (`*.object` and `token.object`).
 
-As in SoftHSM 2.6 (object_store/ObjectFile.cpp): a count of writes, then type, kind and value of each attribute. All
-numbers are big-endian with 64 bits.
+The emulated HSMs use this to read, replicate and change keys without PKCS#11. The format is that of SoftHSM 2.6
+(object_store/ObjectFile.cpp): a count of writes, then the type, encoding and value of each attribute. All numbers are
+big-endian with 64 bits.
 """
 
 from __future__ import annotations
@@ -64,16 +65,16 @@ _BOOLEANS = tuple(Attribute(Kind.BOOLEAN, bytes([value])) for value in range(256
 _UNITS: Mapping[int, tuple[Kind, int]] = {
     kind: (kind, unit) for kind, unit in ((Kind.BYTES, 1), (Kind.MAP, 1), (Kind.MECHANISMS, 8))
 }
-"""The kinds that are stored with a length, and the bytes that it counts as one."""
+"""For each encoding that is stored with a length: the encoding, and the bytes in one unit of that length."""
 
 
 def boolean_attribute(*, on: bool) -> Attribute:
-    """A boolean as it is stored."""
+    """Encode a boolean as a stored attribute."""
     return _BOOLEANS[0xFF if on else 0]
 
 
 def number_attribute(value: int) -> Attribute:
-    """An unsigned long as it is stored."""
+    """Encode an unsigned long as a stored attribute."""
     return Attribute(Kind.ULONG, value.to_bytes(8))
 
 
@@ -103,7 +104,7 @@ class StoredObject:
 def parse(data: bytes) -> StoredObject:
     """Parse an object file."""
     try:
-        attributes = _attributes(data)
+        attributes = _parse_attributes(data)
     except (struct.error, IndexError):
         raise IncompleteObject("the file ends early") from None
     if not attributes:
@@ -130,7 +131,7 @@ def parse_complete(data: bytes) -> StoredObject:
     SoftHSM writes the value of a key last, so a key without a value is incomplete.
     """
     stored = parse(data)
-    for attribute in _required(stored):
+    for attribute in _required_attributes(stored):
         if attribute not in stored.attributes:
             raise IncompleteObject("an attribute is missing")
         if not stored.attributes[attribute].value:
@@ -138,34 +139,34 @@ def parse_complete(data: bytes) -> StoredObject:
     return stored
 
 
-def _attributes(data: bytes) -> dict[int, Attribute]:
-    """The attributes of a file, in one loop: an HSM reads every file at its start."""
+def _parse_attributes(data: bytes) -> dict[int, Attribute]:
+    """Parse the attributes of a file. This is one loop for speed: an HSM reads every file at its start."""
     attributes: dict[int, Attribute] = {}
-    place = 8
+    offset = 8
     end = len(data)
     boolean = Kind.BOOLEAN
     ulong = Kind.ULONG
-    while place < end:
-        number, kind = _HEAD.unpack_from(data, place)
+    while offset < end:
+        number, kind = _HEAD.unpack_from(data, offset)
         if kind == boolean:
-            attributes[number] = _BOOLEANS[data[place + 16]]
-            place += 17
+            attributes[number] = _BOOLEANS[data[offset + 16]]
+            offset += 17
         elif kind == ulong:
-            place += 24
-            attributes[number] = Attribute(ulong, data[place - 8 : place])
+            offset += 24
+            attributes[number] = Attribute(ulong, data[offset - 8 : offset])
         elif kind in _UNITS:
-            start = place + 24
+            start = offset + 24
             (kind, unit) = _UNITS[kind]
-            place = start + unit * int.from_bytes(data[start - 8 : start])
-            attributes[number] = Attribute(kind, data[start:place])
+            offset = start + unit * int.from_bytes(data[start - 8 : start])
+            attributes[number] = Attribute(kind, data[start:offset])
         else:
             raise IncompleteObject(f"unknown attribute kind {kind}")
-    if place > end:
+    if offset > end:
         raise IncompleteObject("the file ends early")
     return attributes
 
 
-def _required(stored: StoredObject) -> tuple[int, ...]:
+def _required_attributes(stored: StoredObject) -> tuple[int, ...]:
     """The attributes that a complete token or object must have, with a value."""
     if LABEL in stored.attributes:
         return (SERIAL, FLAGS, SO_BLOB, USER_BLOB)

@@ -1,7 +1,8 @@
-"""The object files of one HSM by class, label, id and check value.
+"""An index of one emulated HSM's SoftHSM object files by class, label, id and check value.
 
-SoftHSM decrypts every object for each search, which takes a third of a second with 10,000 keys. With this index, a
-search for one key costs the lab about as much as in a small HSM. Callers hold the lock of the module.
+The emulated PKCS#11 library and the key requests of cloudhsm-cli search here. SoftHSM decrypts every object for each
+search, which takes a third of a second with 10,000 keys; with this index, finding one key costs about as much as in a
+small HSM. Callers must hold the HSM's module lock (`Node.lock`).
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from hsmctl.lab.hsm.softhsm import read_file
 
 
 class NamedObject:
-    """An object file with its decrypted names."""
+    """An object file with its key reference and its decrypted label and id."""
 
     def __init__(self, file_name: str, stored: StoredObject, token_key: bytes) -> None:
         self.file_name = file_name
@@ -40,7 +41,7 @@ class NamedObject:
 
 
 class _TokenIndex:
-    """The objects of one token, at one state of its folder."""
+    """The objects of one token; valid while the folder's modification time and counter equal `state`."""
 
     def __init__(self, state: object, objects: dict[str, NamedObject]) -> None:
         self.state = state
@@ -91,7 +92,7 @@ class ObjectNames:
         return [by_reference[reference] for reference in references if reference in by_reference]
 
     def namesakes(self, label: bytes, key_id: bytes) -> Sequence[NamedObject]:
-        """Return the objects of all users with this label and id, each once, without going through all."""
+        """Return the objects of all users with this label and id, counting shared copies once."""
         indexes = map(self._index, self._keyring.users)
         copies = (named for index in indexes for named in index.by_label_and_id.get((label, key_id), ()))
         return list({named.file_name: named for named in copies}.values())
@@ -99,15 +100,15 @@ class ObjectNames:
     def _index(self, user: str) -> _TokenIndex:
         token = self._tokens / user
         state = (token.stat().st_mtime_ns, read_file(token, "generation"))
-        earlier = self._indexes.get(user) or _TokenIndex(None, {})
-        if earlier.state == state:
-            return earlier
+        previous_index = self._indexes.get(user) or _TokenIndex(None, {})
+        if previous_index.state == state:
+            return previous_index
         token_key = self._keyring.token_key
         objects = {}
         for file_name, stored in self._keyring.objects(user):
-            named = earlier.objects.get(file_name)
-            if named is None or named.stored is not stored:
-                named = NamedObject(file_name, stored, token_key)
-            objects[file_name] = named
+            indexed = previous_index.objects.get(file_name)
+            if indexed is None or indexed.stored is not stored:
+                indexed = NamedObject(file_name, stored, token_key)
+            objects[file_name] = indexed
         self._indexes[user] = _TokenIndex(state, objects)
         return self._indexes[user]

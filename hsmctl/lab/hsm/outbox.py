@@ -1,8 +1,8 @@
-"""The changes of one HSM that are not replicated to all other HSMs yet, stored in the folder `outbox`.
+"""Stores the changes of one emulated HSM until they are replicated to all other HSMs.
 
-An entry is written before a call that may create or delete objects, and completed after it. If the process is killed in
-between, it finds the affected objects at its next start. An entry is deleted when all HSMs have the change. Like those
-of SoftHSM, the files are not fsynced.
+`Node` writes an entry to the folder `outbox` before a call that may create or delete objects, and completes it
+afterwards. If the process is killed in between, the affected objects are determined at its next start. An entry is
+"settled", and deleted, when all HSMs have the change. Like those of SoftHSM, the files are not fsynced.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class ChangeReport:
     number: int
     user: str
     names: tuple[str, ...] | None = None
-    """None while the call is running."""
+    """The names of the created or deleted object files; None while the call is running."""
     interrupted: bool = False
     """Whether the process was killed during the call; `names` are then the objects created since its begin."""
     destroys: bool = False
@@ -37,7 +37,7 @@ class Outbox:
         self._folder = folder
         self._tokens = tokens
         folder.mkdir(mode=0o700, exist_ok=True)
-        self._last = max((int(path.name) for path in self._entries()), default=0)
+        self._last_number = max((int(path.name) for path in self._entries()), default=0)
 
     def unsettled(self) -> tuple[ChangeReport, ...]:
         """The reports left by an earlier process, oldest first."""
@@ -45,9 +45,9 @@ class Outbox:
 
     def begin(self, user: str, *, destroys: bool = False) -> ChangeReport:
         """Write an entry before a call that may create or delete objects of a user; calls run one at a time."""
-        self._last += 1
+        self._last_number += 1
         before = tuple(sorted(object_files(self._tokens / user))) if destroys else ()
-        return self._write(ChangeReport(self._last, user, destroys=destroys, before=before))
+        return self._write(ChangeReport(self._last_number, user, destroys=destroys, before=before))
 
     def finish(self, entry: ChangeReport, names: tuple[str, ...]) -> ChangeReport:
         """Complete an entry after the call; an entry without changes is deleted."""
@@ -64,15 +64,16 @@ class Outbox:
                 path.unlink(missing_ok=True)
 
     def _read(self, path: Path) -> ChangeReport:
-        kept = json.loads(path.read_text())
-        user = kept["user"]
-        names = kept["names"]
-        destroys = bool(kept.get("destroys"))
+        """Read an entry. For an unfinished one, work out from the token what the call changed."""
+        document = json.loads(path.read_text())
+        user = document["user"]
+        names = document["names"]
+        destroys = bool(document.get("destroys"))
         if names is not None:
             return ChangeReport(_number(path), user, tuple(names), destroys=destroys)
         if destroys:
-            gone = tuple(sorted(set(kept["before"]) - set(object_files(self._tokens / user))))
-            return ChangeReport(_number(path), user, gone, destroys=True)
+            deleted_files = tuple(sorted(set(document["before"]) - set(object_files(self._tokens / user))))
+            return ChangeReport(_number(path), user, deleted_files, destroys=True)
         return ChangeReport(_number(path), user, self._created_since(path, user), interrupted=True)
 
     def _created_since(self, path: Path, user: str) -> tuple[str, ...]:
@@ -88,8 +89,8 @@ class Outbox:
     def _write(self, entry: ChangeReport) -> ChangeReport:
         path = self._path(entry.number)
         temporary = path.with_suffix(".new")
-        kept = {"user": entry.user, "names": entry.names, "destroys": entry.destroys, "before": entry.before}
-        temporary.write_text(json.dumps(kept))
+        document = {"user": entry.user, "names": entry.names, "destroys": entry.destroys, "before": entry.before}
+        temporary.write_text(json.dumps(document))
         temporary.replace(path)
         return entry
 

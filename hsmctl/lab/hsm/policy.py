@@ -1,7 +1,8 @@
-"""The policies of one HSM, in its policy.json: quorum values, trust anchors, mTLS enforcement, token timeouts.
+"""The policies of one emulated HSM: quorum values, trust anchors, mTLS enforcement and token timeouts.
 
-Policies are not replicated: the client changes them on each connected HSM (user guide, cluster synchronization). An HSM
-has at most two trust anchors (cloudhsm_cli-cluster-mtls).
+They are stored in the HSM's policy.json, and `policy_requests.py` changes them for cloudhsm-cli. Policies are not
+replicated: the client changes them on each connected HSM (user guide, cluster synchronization). An HSM has at most two
+trust anchors (cloudhsm_cli-cluster-mtls).
 """
 
 from __future__ import annotations
@@ -58,7 +59,9 @@ class Policies:
     anchors: tuple[PolicyAnchor, ...] = ()
     enforcement: Enforcement = Enforcement.NONE
     generated: float = TOKEN_SECONDS
+    """The seconds for which a quorum token is valid after it was generated."""
     approved: float = TOKEN_SECONDS
+    """The timeout of an approved quorum token, in seconds."""
 
     @classmethod
     def read(cls, path: Path) -> Policies:
@@ -72,14 +75,14 @@ class Policies:
         write_private(path, json.dumps(asdict(self), indent=1).encode())
 
     def with_value(self, service: str, value: int) -> Self:
-        """The policies with another quorum value."""
+        """Return a copy with this quorum value for a service. Raises Refused if it is not allowed."""
         if service not in set(ProtectedService) or not OFF <= value <= MAX_QUORUM:
             raise Refused("", f"Quorum value {value} is not allowed for service {service}")
         return replace(self, quorum={**self.quorum, service: value})
 
     def with_anchor(self, anchor: PolicyAnchor) -> Self:
         """The policies with one more trust anchor."""
-        if any(each.certificate == anchor.certificate for each in self.anchors):
+        if any(registered.certificate == anchor.certificate for registered in self.anchors):
             raise Refused("installed", "Certificate error received from Hsm. Trust anchor is already installed in Hsm.")
         if len(self.anchors) >= MAX_ANCHORS:
             raise Refused("", "Maximum number of certificates registered.")
@@ -89,11 +92,11 @@ class Policies:
 
     def without_anchor(self, reference: int) -> Self:
         """The policies without this trust anchor; an unknown reference is ignored."""
-        return replace(self, anchors=tuple(each for each in self.anchors if each.reference != reference))
+        return replace(self, anchors=tuple(anchor for anchor in self.anchors if anchor.reference != reference))
 
 
 def policies_from(entry: Mapping[str, Any]) -> Policies:
     """The policies from their JSON form."""
-    anchors = tuple(PolicyAnchor(**each) for each in entry["anchors"])
+    anchors = tuple(PolicyAnchor(**anchor) for anchor in entry["anchors"])
     quorum = {service: max(OFF, value) for service, value in entry["quorum"].items()}  # older labs stored 0 as off
     return Policies(**{**entry, "quorum": quorum, "anchors": anchors, "enforcement": Enforcement(entry["enforcement"])})

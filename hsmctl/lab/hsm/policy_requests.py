@@ -1,6 +1,8 @@
-"""Policy operations of an HSM: quorum values and tokens, trust anchors, mutual TLS.
+"""Handles cloudhsm-cli's requests to one emulated HSM about quorum, trust anchors and mutual TLS.
 
-Rules follow the user guide (cloudhsm_cli-qm-token, cloudhsm_cli-cluster-mtls and their pages).
+`connection.py` finds the handler in `OPERATIONS`, and calls it with the HSM, the connection's login and the request's
+JSON arguments. A handler returns the JSON answer or raises Refused. The rules follow the user guide
+(cloudhsm_cli-qm-token, cloudhsm_cli-cluster-mtls and their pages).
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from hsmctl.lab.hsm.policy import Enforcement, PolicyAnchor, ProtectedService
 from hsmctl.lab.hsm.user_requests import ADMINS, ANYBODY, USERS, Answer, Arguments, Operation
 
 
-def _values(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _list_quorum_values(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {"values": dict(hsm.policies.quorum)}
 
 
@@ -35,7 +37,7 @@ def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> An
     return {"number": base64.b64encode(number).decode()}
 
 
-def _tokens(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _list_tokens(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {"tokens": hsm.quorum.listed()}
 
 
@@ -44,20 +46,24 @@ def _delete_tokens(hsm: Administration, client: ClientLogin, args: Arguments) ->
     return {}
 
 
-def _timeouts(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
+def _get_or_set_timeouts(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
     """Read or set the timeouts of tokens (cloudhsm_cli-qm-token-set-tm, only in the guide of 2023)."""
-    now = hsm.policies
+    current = hsm.policies
     changed = replace(
-        now, generated=float(args.get("generated", now.generated)), approved=float(args.get("approved", now.approved))
+        current,
+        generated=float(args.get("generated", current.generated)),
+        approved=float(args.get("approved", current.approved)),
     )
-    if changed != now:
+    if changed != current:
         hsm.set_policies(changed)
     return {"generated": int(hsm.policies.generated), "approved": int(hsm.policies.approved)}
 
 
-def _anchors(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _list_anchors(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {
-        "anchors": [{"reference": each.reference, "certificate": each.certificate} for each in hsm.policies.anchors]
+        "anchors": [
+            {"reference": anchor.reference, "certificate": anchor.certificate} for anchor in hsm.policies.anchors
+        ]
     }
 
 
@@ -74,11 +80,11 @@ def _deregister_anchor(hsm: Administration, client: ClientLogin, args: Arguments
     return {}
 
 
-def _enforcement(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _get_enforcement(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {"level": hsm.policies.enforcement}
 
 
-def _enforce(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _set_enforcement(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Turn client certificate enforcement on or off; connections without a certificate are closed at once."""
     level = Enforcement(args["level"])
     if client.user != "admin":
@@ -93,16 +99,16 @@ def _enforce(hsm: Administration, client: ClientLogin, args: Arguments) -> Answe
 
 
 OPERATIONS: Mapping[str, Operation] = {
-    "quorum values": (ANYBODY, _values),
+    "quorum values": (ANYBODY, _list_quorum_values),
     "quorum value": (ADMINS, _set_value),
     "token open": (USERS, _open_token),
-    "tokens": (USERS, _tokens),  # free for everybody in the guide's overview, but not on the command's own page
+    "tokens": (USERS, _list_tokens),  # free for everybody in the guide's overview, but not on the command's own page
     "tokens delete": (ADMINS, _delete_tokens),
-    "timeouts": (USERS, _timeouts),
-    "anchors": (ANYBODY, _anchors),
+    "timeouts": (USERS, _get_or_set_timeouts),
+    "anchors": (ANYBODY, _list_anchors),
     "anchor register": (ADMINS, _register_anchor),
     "anchor deregister": (ADMINS, _deregister_anchor),
-    "enforcement": (USERS, _enforcement),
-    "enforce": (ADMINS, _enforce),
+    "enforcement": (USERS, _get_enforcement),
+    "enforce": (ADMINS, _set_enforcement),
 }
-"""Handlers by the name of the operation."""
+"""For each request name, the roles that may send it and its handler."""

@@ -1,4 +1,8 @@
-"""The supervisor's side of one HSM process: start it, send commands, receive events, stop it."""
+"""Starts and controls the process of one emulated HSM, from the supervisor (the lab's main process).
+
+`ManagedHsm` uses this class. Commands go to the process as JSON lines on its standard input. A thread reads its
+standard output, matches answers to commands by id, and passes events to a callback. The other end is `__main__.py`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ class NodeProcess:
         self._on_event = on_event
         self._lock = threading.Lock()
         self._pending: dict[int, Future[Mapping[str, Any]]] = {}
-        self._number = 0
+        self._last_command_id = 0
         self._ready = threading.Event()
         self._process = subprocess.Popen(  # noqa: S603 - our own program and a folder we made
             [sys.executable, "-P", "-m", "hsmctl.lab.hsm", str(folder)],
@@ -71,20 +75,20 @@ class NodeProcess:
         """
         future: Future[Mapping[str, Any]] = Future()
         with self._lock:
-            self._number += 1
-            number = self._number
-            self._pending[number] = future
-        self.tell(command, id=number, **arguments)
+            self._last_command_id += 1
+            command_id = self._last_command_id
+            self._pending[command_id] = future
+        self.tell(command, id=command_id, **arguments)
         try:
             answer = future.result(seconds)
         except TimeoutError:
             raise Unreachable(f"{self._name} did not answer", f"no answer to {command}", "hsmctl lab status") from None
         finally:
-            del self._pending[number]
+            del self._pending[command_id]
         if "error" in answer:
             raise Unreachable(f"{self._name} failed to {command}", answer["error"], "hsmctl lab logs")
-        ok: Mapping[str, Any] = answer["ok"]
-        return ok
+        result: Mapping[str, Any] = answer["ok"]
+        return result
 
     def tell(self, command: str, **arguments: object) -> None:
         """Send a command without waiting for an answer; commands run in order, and only after the HSM is ready."""

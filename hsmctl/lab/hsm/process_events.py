@@ -1,4 +1,9 @@
-"""Handle the events of HSM processes: write them to the log and audit log, and start replication."""
+"""Handles the events that the emulated HSMs' processes send to the supervisor, the lab's main process.
+
+An event is a JSON object whose field `event` gives its kind. `said` is a line for the lab's log, and all others go to
+the audit log. `created` and `destroyed` also start replication, and `token` announces the new SoftHSM token of a crypto
+user.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +29,9 @@ class ProcessEvents:
     audit: AuditTrail
     replicator: Replicator
     folder: Callable[[str], NodeFolder]
-    """The folder of an HSM."""
+    """Returns the folder of the HSM with this id."""
     siblings: Callable[[str], Sequence[str]]
-    """The other HSMs in the same cluster that have tokens."""
+    """Returns the ids of the cluster's other HSMs that have tokens."""
     activated: Callable[[HsmPlace], None]
     """Called after an HSM is activated; must return at once."""
 
@@ -47,7 +52,13 @@ class ProcessEvents:
                 self._replicate(place.hsm_id, process, event)
 
     def report_seeded(self, place: HsmPlace, user: str, keys: Iterable[tuple[str, ...]]) -> int:
-        """Log and replicate seed keys, which are written without the HSM's process; returns their number."""
+        """Log and replicate the lab's initial keys, which are written without the HSM's process.
+
+        Returns the number of keys.
+
+        Args:
+            keys: The object file names of each key or key pair.
+        """
         count = 0
         for names in keys:
             self.audit.seeded(place, names)
@@ -57,7 +68,7 @@ class ProcessEvents:
         return count
 
     def _fill_token(self, hsm_id: str, user: str) -> None:
-        """Copy the keys of a user from another HSM, after the user was created on this HSM later than there."""
+        """Copy a user's existing keys from another HSM, after the user was created on this one too."""
         for sibling in self.siblings(hsm_id):
             token = self.folder(sibling).tokens / user
             names = tuple(object_files(token)) if token.exists() else ()
@@ -76,4 +87,5 @@ class ProcessEvents:
 
 
 def _acknowledge(process: NodeProcess, number: int, delivery: Delivery) -> None:
+    """Tell an HSM that its report with this number was replicated, or that replication is delayed."""
     process.tell("replicated", number=number, settled=delivery is Delivery.SETTLED)

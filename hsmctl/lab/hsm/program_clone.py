@@ -1,7 +1,8 @@
-"""Key copies for other programs, such as a web server: a SoftHSM token with the keys of one user.
+"""Gives other programs, such as a web server, a SoftHSM token with a copy of one lab user's keys.
 
-Only one process may use a SoftHSM folder, so other programs cannot open that of an HSM. Replication updates the copies
-like another HSM, but not back: objects that a program creates in its copy stay there.
+Only one process may use a SoftHSM folder, so other programs cannot open that of an emulated HSM. `Cloner` makes such a
+key copy (a "clone") on request, and `ProgramClones` keeps the list of them. Replication updates a copy like another
+HSM, but only in that direction: objects that a program creates in its copy stay there.
 """
 
 from __future__ import annotations
@@ -30,15 +31,17 @@ _PREFIX = "clone:"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CloneOrder:
-    """A key copy that is asked for."""
+    """A request for a key copy."""
 
     name: str
     out: str | None
+    """The folder for the copy; None puts it into the lab's folder."""
     owner: str
-    """The account of the program, if it has its own."""
+    """The Unix account that gets the files; empty to leave them with the lab's user."""
     cluster_id: str
+    """The cluster to copy from; empty for any."""
     pin: str = field(repr=False)
-    """`user:password`, if the program has its own; a copy with another PIN is then made anew."""
+    """`user:password`, or empty for the lab's PIN. An existing copy with another PIN is recreated."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +56,7 @@ class ProgramClone:
 
     @property
     def replica(self) -> str:
-        """Its name in replication."""
+        """The name of the copy as a replication target, which cannot be mistaken for an HSM id."""
         return _PREFIX + self.name
 
     @property
@@ -62,7 +65,7 @@ class ProgramClone:
         return NodeFolder(Path(self.path))
 
     def serves(self, order: CloneOrder) -> bool:
-        """Whether it has the cluster and the PIN that are asked for."""
+        """Return whether this copy has the requested cluster and PIN."""
         pin = self.folder.pin
         return order.cluster_id in ("", self.cluster_id) and pin.exists() and pin.read_text() == order.pin
 
@@ -76,7 +79,7 @@ class ProgramClone:
             folder.path.rmdir()
 
     def described(self) -> Mapping[str, object]:
-        """The folder, and the variables that a program needs."""
+        """Return the copy's name and folder, and the environment variables that a program needs."""
         folder = self.folder
         return {
             "name": self.name,
@@ -96,8 +99,8 @@ class ProgramClones:
     def __init__(self, lab: LabFolder) -> None:
         self._default = lab.clones
         self._path = lab.clones / "clones.json"
-        kept = json.loads(self._path.read_text()) if self._path.exists() else []
-        self._clones = {clone["name"]: ProgramClone(**clone) for clone in kept}
+        entries = json.loads(self._path.read_text()) if self._path.exists() else []
+        self._clones = {clone["name"]: ProgramClone(**clone) for clone in entries}
 
     def get(self, name: str) -> ProgramClone | None:
         """The copy with this name, or None if it or its folder does not exist."""
@@ -112,7 +115,7 @@ class ProgramClones:
     def names_in(self, cluster_id: str) -> list[str]:
         """The replication names of all copies of a cluster, except those whose folder was deleted."""
         clones = list(self._clones.values())
-        return [each.replica for each in clones if each.cluster_id == cluster_id and each.folder.tokens.exists()]
+        return [clone.replica for clone in clones if clone.cluster_id == cluster_id and clone.folder.tokens.exists()]
 
     def create_folder(self, name: str, out: str | None) -> NodeFolder:
         """Create an empty folder for a new copy."""
@@ -122,7 +125,7 @@ class ProgramClones:
         path = Path(out) if out else self._default / name
         if path.exists() and any(path.iterdir()):
             raise Conflict(f"{path} is not empty", "the keys need an empty folder", "choose another one with --out")
-        for parent in [each for each in reversed(path.parents) if out and not each.exists()]:
+        for parent in [ancestor for ancestor in reversed(path.parents) if out and not ancestor.exists()]:
             parent.mkdir()
             parent.chmod(0o755)  # the program's user must pass through
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -131,7 +134,9 @@ class ProgramClones:
     def add(self, clone: ProgramClone) -> None:
         """Add a copy to the list."""
         self._clones[clone.name] = clone
-        write_private(self._path, json.dumps([asdict(each) for each in self._clones.values()], indent=1).encode())
+        write_private(
+            self._path, json.dumps([asdict(listed_clone) for listed_clone in self._clones.values()], indent=1).encode()
+        )
 
     def remove_all(self) -> None:
         """Delete all copies."""
@@ -150,17 +155,18 @@ class Cloner:
     """All HSMs of the lab."""
 
     def clone_for(self, order: CloneOrder, lab_pin: str) -> ProgramClone:
-        """A copy of a crypto user's keys, with all that were reported before; created if no copy has this name.
+        """Return the key copy with the requested name, creating it if necessary.
 
-        Raises:
-            UsageError: the name or the owner is not valid.
-            Denied: the lab does not run as root, and the owner is another user.
-            Conflict: no HSM has this user, or the folder is not empty.
+        This runs in the replication queue, so the copy has every key that was reported before.
+
+        Raises UsageError if the name or owner is not valid, Denied if the owner is another user and the lab does not
+        run as root, and Conflict if no HSM has the crypto user or the folder is not empty.
         """
         owner = _account(order) if order.owner else None
         return self.replicator.in_order(partial(self._provide, order, order.pin or lab_pin, owner)).result()
 
     def _provide(self, order: CloneOrder, pin: str, owner: pwd.struct_passwd | None) -> ProgramClone:
+        """Reuse, recreate or create the copy, and give its files to the owner."""
         clone = self.clones.get(order.name)
         if clone and order.pin and clone.path != order.out:
             raise Conflict(f"the lab has a copy {order.name}", f"it is in {clone.path}", "choose another name")
@@ -175,7 +181,7 @@ class Cloner:
     def _make(self, order: CloneOrder, pin: str) -> ProgramClone:
         name = order.name
         user = pin.partition(":")[0].lower()
-        origin = self._hsm_with(user, order.cluster_id)
+        origin = self._find_hsm_with_user(user, order.cluster_id)
         folder = self.clones.create_folder(name, order.out)
         snapshot = NodeFolder(folder.path / "snapshot")
         self.contents.copy(origin.place.hsm_id, snapshot)
@@ -187,16 +193,16 @@ class Cloner:
         self.replicator.copy_pending(origin.place.hsm_id, clone.replica)
         return clone
 
-    def _hsm_with(self, user: str, cluster_id: str) -> ManagedHsm:
-        """The first HSM that has a token of the user, in this cluster or in any."""
-        for hsm in (each for each in self.hsms() if cluster_id in ("", each.place.cluster_id)):
+    def _find_hsm_with_user(self, user: str, cluster_id: str) -> ManagedHsm:
+        """Return the first HSM that has a token for the user; an empty `cluster_id` allows any cluster."""
+        for hsm in (candidate for candidate in self.hsms() if cluster_id in ("", candidate.place.cluster_id)):
             if hsm.folder.tokens.exists() and user in NodeRecord.read(hsm.folder).tokens:
                 return hsm
         raise Conflict("no keys to copy", f"no HSM has a user {user}", "hsmctl lab up")
 
 
 def _account(order: CloneOrder) -> pwd.struct_passwd:
-    """The account that gets the copy."""
+    """Look up the Unix account that is to own the copy, and check that the lab can give it the files."""
     try:
         account = pwd.getpwnam(order.owner)
     except KeyError:

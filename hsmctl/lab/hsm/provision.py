@@ -1,6 +1,7 @@
-"""Fill the folder of an HSM: as a new HSM, as a clone, or with another crypto user.
+"""Fills the folder of an emulated HSM: as an empty HSM, as a clone, or with another crypto user.
 
-Works only on folders of HSMs that are not running, except `add_token`.
+The files are written directly, with one SoftHSM token for each crypto user; `NodeRecord` holds their slots and internal
+PINs. Except for `add_token`, these functions must only be used while the HSM is not running.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
 
 _OUTSIDE_SLOT = 0x10001
+"""The slot id of the token in a key copy for another program."""
 _TEN_YEARS = timedelta(days=3650)
 
 
@@ -43,8 +45,8 @@ def build_clone(folder: NodeFolder, record: NodeRecord, snapshot: NodeFolder) ->
         snapshot.policies.replace(folder.policies)
     for token in sorted(snapshot.tokens.iterdir()):
         record = record.with_token(token.name, secrets.token_hex(16))
-        _back_up(folder, token.name, made := _token_object(record, token.name))
-        (token / TOKEN_OBJECT).write_bytes(made)
+        _back_up(folder, token.name, token_data := _token_object(record, token.name))
+        (token / TOKEN_OBJECT).write_bytes(token_data)
     record.write(folder)
     snapshot.tokens.replace(folder.tokens)
     shutil.rmtree(snapshot.path)
@@ -57,8 +59,8 @@ def build_program_clone(folder: NodeFolder, name: str, token_key: str, token: Pa
     """
     digest = hashlib.sha256(name.encode()).hexdigest()
     serial = f"{digest[:8]}{_OUTSIDE_SLOT:08x}"
-    made = token_object(label=name, serial=serial, token_key=bytes.fromhex(token_key), pin=pin)
-    (token / TOKEN_OBJECT).write_bytes(made)
+    token_data = token_object(label=name, serial=serial, token_key=bytes.fromhex(token_key), pin=pin)
+    (token / TOKEN_OBJECT).write_bytes(token_data)
     add_lock_files(token)
     folder.tokens.mkdir(mode=0o700, parents=True)
     token.replace(folder.tokens / token.name)
@@ -85,22 +87,26 @@ def add_token(folder: NodeFolder, user: str) -> NodeRecord:
     """Create an empty token for a user, replacing one left by an interruption; returns the new record."""
     record = NodeRecord.read(folder).with_token(user, secrets.token_hex(16))
     record.write(folder)
-    _back_up(folder, user, made := _token_object(record, user))
+    _back_up(folder, user, token_data := _token_object(record, user))
     shutil.rmtree(folder.tokens / user, ignore_errors=True)
-    make_token(folder.tokens / user, made)
+    make_token(folder.tokens / user, token_data)
     return record
 
 
 def activate(folder: NodeFolder, admin: str, users: Mapping[str, str]) -> None:
-    """Activate the HSM and create crypto users, unless that is already done."""
-    known = HsmUsers(folder.users)
+    """Set the admin password `admin` and create crypto users, skipping what is already done.
+
+    Args:
+        users: The passwords of the crypto users, by name.
+    """
+    hsm_users = HsmUsers(folder.users)
     for name, password in users.items():
-        if known.get(name) is None:
+        if hsm_users.get(name) is None:
             add_crypto_user(folder, name, password)
-    known = HsmUsers(folder.users)
-    factory = known.get("admin")
-    if factory and factory.role is UserRole.UNACTIVATED:
-        known.activate(admin)
+    hsm_users = HsmUsers(folder.users)
+    admin_user = hsm_users.get("admin")
+    if admin_user and admin_user.role is UserRole.UNACTIVATED:
+        hsm_users.activate(admin)
 
 
 def _prepare(folder: NodeFolder, record: NodeRecord) -> None:
@@ -120,11 +126,12 @@ def _token_object(record: NodeRecord, user: str) -> bytes:
 
 
 def _back_up(folder: NodeFolder, token: str, data: bytes) -> None:
+    """Keep a copy of a token's `token.object`, from which it is restored after a crash."""
     write_private(folder.backups / f"{token}.object", data)
 
 
 def outer_certificate(organization: str = "AWS", common_name: str = "CloudHSM") -> bytes:
-    """A key and self-signed certificate (PEM), by default like that of AWS's outer TLS layer."""
+    """Generate a key and self-signed certificate as PEM, by default like AWS's for the outer TLS layer."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
     from cryptography.hazmat.primitives.asymmetric import ec

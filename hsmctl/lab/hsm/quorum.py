@@ -1,8 +1,8 @@
-"""The open quorum tokens of one HSM, and the check of their approvals.
+"""Issues the quorum tokens of one emulated HSM, and checks their approvals and MFA signatures.
 
-A token is a random number for a user and a service. A user can have one for each service; it can be used once, and ends
-with its connection or after a timeout (user guide, quorum-auth-chsm-cli). Approvers sign the SHA-256 digest of the
-approval data, which contains the number of each connected HSM. `cryptography` is imported on first use.
+A token is a random value (its `number`) for a user and a service. A user can have one for each service. It can be used
+once, and expires with its connection or after a timeout (user guide, quorum-auth-chsm-cli). Approvers sign the SHA-256
+digest of the approval data, which contains the number of each connected HSM. `cryptography` is imported on first use.
 """
 
 from __future__ import annotations
@@ -34,17 +34,19 @@ class OpenToken:
     service: str
     number: bytes
     born: float
+    """When the token was created, in seconds since the epoch."""
     client: int
-    """The number of the connection with which it ends."""
+    """The number of the connection that created the token, and with which it expires."""
     key: GuardedKey | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class GuardedKey:
-    """The key that a token of a key service is for."""
+    """A key that requires approvals, for which a key-management or key-usage token is issued."""
 
     reference: str
     needed: int
+    """The number of approvals required."""
     approvers: Collection[str]
     """Its owner and the users with whom it is shared."""
 
@@ -59,11 +61,11 @@ class Quorum:
 
     def open(self, user: str, service: str, client: int, key: GuardedKey | None = None) -> bytes:
         """Create a token and return its number. UNCONFIRMED: the wording of the refusals."""
-        if self._needed(service, key) <= OFF:
+        if self._required_approvals(service, key) <= OFF:
             raise Refused("", f"No quorum token can be generated while the quorum value of service {service} is {OFF}")
-        if any((each.user, each.service) == (user, service) for each in self._valid()):
+        if any((token.user, token.service) == (user, service) for token in self._unexpired_tokens()):
             raise Refused("", f"A quorum token for service {service} is already active. Delete it first")
-        made = OpenToken(
+        new_token = OpenToken(
             user=user,
             service=service,
             number=secrets.token_bytes(NUMBER_BYTES),
@@ -71,30 +73,30 @@ class Quorum:
             client=client,
             key=key,
         )
-        self._tokens = (*self._tokens, made)
-        return made.number
+        self._tokens = (*self._tokens, new_token)
+        return new_token.number
 
     def listed(self) -> list[dict[str, object]]:
         """All open tokens with their remaining seconds."""
         return [
             {
-                "username": each.user,
-                "service": each.service,
-                "required": self._needed(each.service, each.key),
-                "reference": each.key and each.key.reference,
-                "seconds": max(0, int(self._seconds_left(each))),
-                "number": each.number.hex(),
+                "username": token.user,
+                "service": token.service,
+                "required": self._required_approvals(token.service, token.key),
+                "reference": token.key and token.key.reference,
+                "seconds": max(0, int(self._seconds_left(token))),
+                "number": token.number.hex(),
             }
-            for each in self._valid()
+            for token in self._unexpired_tokens()
         ]
 
     def forget(self, client: int) -> None:
         """Remove the tokens of a connection that ended or logged out."""
-        self._tokens = tuple(each for each in self._tokens if each.client != client)
+        self._tokens = tuple(token for token in self._tokens if token.client != client)
 
     def delete(self, user: str | None) -> None:
         """Remove the tokens of a user, or all if None."""
-        self._tokens = () if user is None else tuple(each for each in self._tokens if each.user != user)
+        self._tokens = () if user is None else tuple(token for token in self._tokens if token.user != user)
 
     def approve(
         self,
@@ -104,36 +106,48 @@ class Quorum:
         users: HsmUsers,
         key: GuardedKey | None = None,
     ) -> bool:
-        """Check the approvals for an operation of a service; True if a token was used, False if none is needed."""
-        needed = self._needed(service, key)
+        """Check the approvals for an operation, and use up its token.
+
+        Returns True if a token was used, and False if the service needs none. Raises Refused if the approvals are
+        missing, invalid or too few.
+
+        Args:
+            approval: The approval `data` in base64, and the approvers' `signatures`.
+            key: The key, for a key service.
+        """
+        needed = self._required_approvals(service, key)
         if needed <= OFF:
             return False
         if approval is None:
             raise Refused("", QUORUM_FAILED if key else APPROVAL_REQUIRED)
-        data = _decoded(approval.get("data"))
-        given = list(approval.get("signatures") or ())
-        if not given:
+        data = _decode_base64(approval.get("data"))
+        signatures = list(approval.get("signatures") or ())
+        if not signatures:
             raise Refused("", NO_SIGNATURES)
-        own = [each for each in self._tokens if (each.user, each.service) == (user, service) and each.number in data]
-        own = [each for each in own if (each.key and each.key.reference) == (key and key.reference)]
-        approvers = _approvers(users, given, hashlib.sha256(data).digest(), key)
-        if not own or approvers is None:
+        matching_tokens = [
+            token for token in self._tokens if (token.user, token.service) == (user, service) and token.number in data
+        ]
+        matching_tokens = [
+            token for token in matching_tokens if (token.key and token.key.reference) == (key and key.reference)
+        ]
+        approvers = _approvers(users, signatures, hashlib.sha256(data).digest(), key)
+        if not matching_tokens or approvers is None:
             raise Refused("", WRONG_SIGNATURE)
-        if own[0] not in self._valid():
+        if matching_tokens[0] not in self._unexpired_tokens():
             raise Refused("", QUORUM_FAILED)
         if len(approvers) < needed:
             counts = f"currently {len(approvers)} approvals, but {needed} approvals required"
             raise Refused("", f"Too few quorum approvals: {counts}")
-        self._tokens = tuple(each for each in self._tokens if each not in own)
+        self._tokens = tuple(token for token in self._tokens if token not in matching_tokens)
         return True
 
-    def _needed(self, service: str, key: GuardedKey | None) -> int:
+    def _required_approvals(self, service: str, key: GuardedKey | None) -> int:
         if key:
             return key.needed
         return self._policies().quorum[service]
 
-    def _valid(self) -> tuple[OpenToken, ...]:
-        self._tokens = tuple(each for each in self._tokens if self._seconds_left(each) > 0)
+    def _unexpired_tokens(self) -> tuple[OpenToken, ...]:
+        self._tokens = tuple(token for token in self._tokens if self._seconds_left(token) > 0)
         return self._tokens
 
     def _seconds_left(self, token: OpenToken) -> float:
@@ -159,35 +173,44 @@ def verify_signature(public_key: str, digest: bytes, signature: bytes) -> bool:
 
 
 def check_challenge(public_key: str | None, number: bytes | None, tokens: object) -> None:
-    """Check that the entries of a signed token file include this HSM's challenge, signed with this key."""
+    """Raise Refused unless a signed token file has this HSM's challenge, signed with this key.
+
+    Args:
+        number: The challenge; None if none was issued.
+        tokens: The entries of the file.
+    """
     entries = tokens if isinstance(tokens, list) else []
     for entry in entries:
-        if number and public_key and _decoded(entry.get("unsigned")) == number:
-            if verify_signature(public_key, number, _decoded(entry.get("signed"))):
+        if number and public_key and _decode_base64(entry.get("unsigned")) == number:
+            if verify_signature(public_key, number, _decode_base64(entry.get("signed"))):
                 return
             raise Refused("", "Token signature verification failed")
     raise Refused("", "The token file holds no token of this HSM")
 
 
 def _approvers(
-    users: HsmUsers, given: list[Mapping[str, Any]], digest: bytes, key: GuardedKey | None
+    users: HsmUsers, signatures: list[Mapping[str, Any]], digest: bytes, key: GuardedKey | None
 ) -> set[str] | None:
-    """The admins, or users of the key, who signed the digest; None if a signature is not that of the named one."""
+    """Return the names of the approvers who signed the digest: admins, or the users of `key`.
+
+    Returns None if any signature is invalid or comes from a user who may not approve.
+    """
     names = set()
     role = UserRole.CRYPTO_USER if key else UserRole.ADMIN
-    for each in given:
-        user = users.get(str(each.get("username")))
+    for entry in signatures:
+        user = users.get(str(entry.get("username")))
         if user is None or user.role is not role or not user.quorum or not user.public_key:
             return None
-        if key and (user.name not in key.approvers or each.get("role") != role):
+        if key and (user.name not in key.approvers or entry.get("role") != role):
             return None
-        if not verify_signature(user.public_key, digest, _decoded(each.get("signature"))):
+        if not verify_signature(user.public_key, digest, _decode_base64(entry.get("signature"))):
             return None
         names.add(user.name)
     return names
 
 
-def _decoded(text: object) -> bytes:
+def _decode_base64(text: object) -> bytes:
+    """Decode base64; invalid input gives empty bytes."""
     try:
         return base64.b64decode(str(text), validate=True)
     except ValueError:

@@ -1,4 +1,9 @@
-"""The record of one HSM in its folder: cluster and address, origin, tokens and their PINs."""
+"""The file node.json in the folder of an emulated HSM, which says what the HSM is.
+
+It holds the HSM's id, cluster and address, what it was cloned from, and the slot and internal PIN of each crypto user's
+SoftHSM token. The supervisor (the lab's main process) writes it when it creates the HSM, and the HSM's process reads it
+at its start.
+"""
 
 from __future__ import annotations
 
@@ -30,10 +35,12 @@ class NodeRecord:
     """One HSM of the lab."""
 
     place: HsmPlace
+    """The HSM's id, cluster, zone, address, type and mode."""
     clone_of: str | None = None
     """The HSM or backup from which it is cloned."""
     token_key: str = field(repr=False)
-    """The key (hex) of all tokens of the cluster and its clones; so object files can be copied without changes."""
+    """The key, in hex, with which SoftHSM encrypts private objects. All tokens of a cluster and its clones share it, so
+    object files can be copied between them unchanged."""
     tokens: dict[str, TokenAccess] = field(default_factory=dict)
     """By crypto user, whose name is also that of the token's folder."""
 
@@ -76,7 +83,7 @@ class NodeRecord:
         write_private(folder.record, json.dumps(asdict(self), indent=1).encode())
 
     def members(self, folder: NodeFolder) -> Iterator[str]:
-        """The addresses of the HSMs of this cluster, from the folders beside this HSM's."""
+        """Yield the addresses of this cluster's HSMs, read from the folders beside this HSM's `folder`."""
         for other in map(NodeFolder, sorted(folder.path.parent.iterdir())):
             with suppress(OSError):  # it is being created or removed
                 place = self.read(other).place

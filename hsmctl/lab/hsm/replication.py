@@ -1,9 +1,12 @@
-"""Replication between the HSMs of a cluster: copies new keys and deletes deleted ones, as CloudHSM does server-side.
+"""Replicates created and deleted keys between the emulated HSMs of a cluster, as CloudHSM does.
 
-One thread handles the reported changes in order; missing files alone never cause a change. Cloning runs in the same
-order, so a clone gets every object exactly once. A change waits if the target's folder is locked by a frozen process,
-or if a fault delays it. Pending changes are lost when the supervisor ends, but the HSM that reported them reports them
-again. Users are not replicated.
+HSM processes report their changes to the supervisor (the lab's main process), where one thread applies them in order to
+the other HSMs' object files. A missing file alone never causes a change. Cloning runs in the same thread, so a clone
+gets every object exactly once. A change waits if a frozen process has locked the target's folder, or if an injected
+fault delays it.
+
+Pending changes are lost when the supervisor ends, but the HSM that reported them reports them again. Users are not
+replicated.
 """
 
 from __future__ import annotations
@@ -47,7 +50,8 @@ class ObjectChange:
     user: str
     names: tuple[str, ...]
     complete: bool = False
-    """Whether `names` are all objects of the user, also replicated ones, for an HSM that did not have the user."""
+    """True if `names` are all of the user's objects, for an HSM on which the user is new. Objects that the source
+    itself got by replication are then copied too."""
 
 
 class Delivery(Enum):
@@ -75,7 +79,7 @@ class Interference(Protocol):
         ...
 
     def is_held(self, target: str, change: ObjectChange, name: str) -> bool:
-        """Whether an object of the target must not be changed."""
+        """Return whether a fault keeps the object file `name` of the target from being changed."""
         ...
 
 
@@ -97,10 +101,12 @@ class _PendingChange:
 
     change: ObjectChange
     names: tuple[str, ...]
+    """The object files to replicate, which can be fewer than the change reported."""
     done: Done
     targets: set[str]
     """The HSMs that do not have it yet."""
     sent: float = field(default_factory=time.monotonic)
+    """When replication began, in monotonic seconds."""
 
 
 class Replicator:
@@ -125,18 +131,18 @@ class Replicator:
         self.in_order(lambda: self._replicate(change, done)).add_done_callback(_log_failure)
 
     def in_order(self, task: Callable[[], T]) -> Future[T]:
-        """Run a task in the same order as the changes."""
+        """Run a task in the replication thread, after all changes that were submitted before."""
         return self._worker.submit(task)
 
     def copy_pending(self, origin: str, clone: str) -> None:
-        """Add the pending changes of an HSM to its new clone; must run with `in_order`."""
+        """Queue an HSM's pending changes for its new clone too. Call this through `run_in_order`."""
         for pending in self._waiting[origin]:
             pending.targets.add(clone)
         self._waiting[clone] = deque(self._waiting[origin])
         self._deliver_soon(clone)
 
     def forget(self, hsm_id: str) -> None:
-        """Drop the pending changes of a removed HSM; must run with `in_order`."""
+        """Drop the pending changes of a removed HSM. Call this through `run_in_order`."""
         for pending in self._waiting.pop(hsm_id, ()):
             _mark_delivered(pending, hsm_id)
 
@@ -160,10 +166,12 @@ class Replicator:
 
     def _replicate(self, change: ObjectChange, done: Done) -> None:
         # An HSM may also report objects that were replicated to it while it created its own; these are left out.
-        whole = change.complete or change.kind is ObjectChangeKind.DESTROYED
-        own = tuple(name for name in change.names if whole or (change.hsm_id, name) not in self._delivered)
+        keep_all = change.complete or change.kind is ObjectChangeKind.DESTROYED
+        names_to_replicate = tuple(
+            name for name in change.names if keep_all or (change.hsm_id, name) not in self._delivered
+        )
         targets = sorted(self._siblings(change.hsm_id))
-        pending = _PendingChange(change, own, done, set(targets))
+        pending = _PendingChange(change, names_to_replicate, done, set(targets))
         for sibling in targets:
             self._waiting[sibling].append(pending)
         self._submitted.popleft()
@@ -179,25 +187,27 @@ class Replicator:
     def _deliver(self, hsm_id: str) -> None:
         """Apply the pending changes of an HSM, oldest first, except delayed ones; stop if its folder is locked."""
         waiting = deque[_PendingChange]()
-        later = math.inf
+        retry_seconds = math.inf
         all_pending = self._waiting[hsm_id]
         self._waiting[hsm_id] = waiting
         while all_pending:
             pending = all_pending.popleft()
-            left = pending.sent + self._interference.replication_delay(pending.change.hsm_id, hsm_id) - time.monotonic()
-            if left > 0:
+            delay_left = (
+                pending.sent + self._interference.replication_delay(pending.change.hsm_id, hsm_id) - time.monotonic()
+            )
+            if delay_left > 0:
                 waiting.append(pending)
-                later = min(later, left)
+                retry_seconds = min(retry_seconds, delay_left)
             elif self._apply(pending, hsm_id):
                 self._locked.discard(hsm_id)
                 _mark_delivered(pending, hsm_id)
             else:
                 waiting.extend((pending, *all_pending))
-                later = _RETRY_SECONDS
+                retry_seconds = _RETRY_SECONDS
                 self._note_locked(hsm_id)
                 break
-        if later < math.inf:
-            self._try_later(hsm_id, later)
+        if retry_seconds < math.inf:
+            self._try_later(hsm_id, retry_seconds)
 
     def _note_locked(self, hsm_id: str) -> None:
         if hsm_id not in self._locked:
@@ -205,8 +215,8 @@ class Replicator:
             _log.warning("the folder of %s is locked; %d changes are pending", hsm_id, len(self._waiting[hsm_id]))
 
     def _try_later(self, hsm_id: str, seconds: float) -> None:
-        if earlier := self._timers.get(hsm_id):
-            earlier.cancel()
+        if previous_timer := self._timers.get(hsm_id):
+            previous_timer.cancel()
         timer = self._timers[hsm_id] = threading.Timer(seconds, self._deliver_soon, (hsm_id,))
         timer.daemon = True
         timer.start()
@@ -218,7 +228,7 @@ class Replicator:
     def _apply(self, pending: _PendingChange, hsm_id: str) -> bool:
         """Apply a change to an HSM; False if its folder is locked."""
         change = pending.change
-        source, target = (self._folders(each).tokens / change.user for each in (change.hsm_id, hsm_id))
+        source, target = (self._folders(replica).tokens / change.user for replica in (change.hsm_id, hsm_id))
         if not target.exists():
             _log.warning("%s has no user %s, %d objects not replicated", hsm_id, change.user, len(pending.names))
             return True
@@ -246,7 +256,7 @@ def _mark_delivered(pending: _PendingChange, hsm_id: str) -> None:
         pending.done(Delivery.SETTLED)
 
 
-def _log_failure(done: Future[None]) -> None:
+def _log_failure(future: Future[None]) -> None:
     """Log a failure, because no caller waits for the result."""
-    if error := done.exception():
+    if error := future.exception():
         _log.error("replication failed", exc_info=error)

@@ -1,4 +1,8 @@
-"""The keys with which a lab starts, written directly into the token of its first HSM."""
+"""Creates the seed keys: the sample keys with which a lab starts (`hsmctl lab up --seed-keys`).
+
+For speed, they are written as object files directly into a crypto user's SoftHSM token on the first HSM. The caller
+then has them replicated. Labels and types are deterministic, so an interrupted run can be continued.
+"""
 
 from __future__ import annotations
 
@@ -35,16 +39,16 @@ _CURVES = ("P-256", "P-256", "P-384", "P-521", "P-256")
 _RSA_PAIRS = 4
 """Few, because they take the longest to generate."""
 _ONLY_AES_FROM = 6_600
-"""With more key pairs, the seed keys would exceed the 3,333 asymmetric keys that an HSM holds."""
+"""Seed keys from this number on are all AES, to stay within an HSM's 3,333 asymmetric keys."""
 
 
 def seed_specs(count: int) -> tuple[KeySpec, ...]:
-    """`count` keys as a well-run FIPS cluster has them, each for one purpose: mostly AES, some EC and RSA pairs."""
+    """Describe `count` keys of a well-run FIPS cluster: mostly AES, some EC and RSA, one purpose each."""
     specs = []
-    for number, use in enumerate(islice(cycle(_AES_PURPOSES), count)):
+    for number, label_prefix in enumerate(islice(cycle(_AES_PURPOSES), count)):
         kind, size = _seed_kind(number)
-        label = f"{use}-{number:03d}".encode()
-        uses = attributes_for(kind, Purpose.SIGN if kind in PAIRED else _AES_PURPOSES[use])
+        label = f"{label_prefix}-{number:03d}".encode()
+        uses = attributes_for(kind, Purpose.SIGN if kind in PAIRED else _AES_PURPOSES[label_prefix])
         specs.append(KeySpec(kind=kind, size=size, label=label, key_id=number.to_bytes(4, "big"), attributes=uses))
     return tuple(specs)
 
@@ -58,16 +62,18 @@ def write_seed_keys(folder: NodeFolder, user: str, count: int) -> Iterator[tuple
     """
     record = NodeRecord.read(folder)
     keyring = Keyring(folder.tokens, lambda: record)
-    there = {
+    existing_files = {
         (decrypted(key.stored, CKA_LABEL, keyring.token_key), key.public): key.name
         for key in keyring.visible(user)
         if key.owner == user
     }
-    room = KeyLimits(folder.tokens, limits(record.place.hsm_type))
-    missing = [spec for spec in seed_specs(min(count, room.most.keys + 1)) if (spec.label, False) not in there]
-    _check_room(room, missing)
+    key_limits = KeyLimits(folder.tokens, limits(record.place.hsm_type))
+    missing = [
+        spec for spec in seed_specs(min(count, key_limits.most.keys + 1)) if (spec.label, False) not in existing_files
+    ]
+    _check_room(key_limits, missing)
     for spec in missing:
-        yield _write(folder.tokens / user, new_objects(spec, keyring.token_key), there.get((spec.label, True)))
+        yield _write(folder.tokens / user, new_objects(spec, keyring.token_key), existing_files.get((spec.label, True)))
 
 
 def _write(token: Path, objects: Sequence[StoredObject], left_over: str | None) -> tuple[str, ...]:
@@ -80,10 +86,10 @@ def _write(token: Path, objects: Sequence[StoredObject], left_over: str | None) 
     return tuple(names)
 
 
-def _check_room(room: KeyLimits, specs: Sequence[KeySpec]) -> None:
+def _check_room(key_limits: KeyLimits, specs: Sequence[KeySpec]) -> None:
     pairs = sum(spec.kind in PAIRED for spec in specs)
     try:
-        room.check_room(len(specs) - pairs, pairs)
+        key_limits.check_room(len(specs) - pairs, pairs)
     except Refused as refused:
         hint = "hsmctl lab reset --yes, then hsmctl lab up with fewer --seed-keys"
         raise DeviceError("too many seed keys", f"{refused.what}, and a pair counts as two", hint) from refused

@@ -1,4 +1,8 @@
-"""Create and change SoftHSM 2's tokens and objects directly in their folders, without PKCS#11.
+"""Creates and changes SoftHSM 2's tokens and objects directly in their folders, without PKCS#11.
+
+The lab uses this to build its emulated HSMs, to replicate keys and to inject faults. A `token` parameter is the folder
+of a token, and `name` is the name of an object file in it. The token's file `generation` is its lock and its change
+counter: a process rereads the folder after the counter has increased.
 
 Like those of SoftHSM, the files are not fsynced: a killed process loses nothing that was written. `cryptography` is
 imported on first use.
@@ -85,7 +89,7 @@ def object_files(folder: Path) -> Iterator[str]:
 
 
 def change_times(token: Path) -> Iterator[tuple[str, int]]:
-    """The object files of a token, each with the time of its last change."""
+    """Yield the name and modification time, in nanoseconds, of each object file of a token."""
     for name in object_files(token):
         try:
             yield name, os.stat(f"{token}/{name}").st_mtime_ns  # noqa: PTH116 - as in file_names
@@ -94,7 +98,7 @@ def change_times(token: Path) -> Iterator[tuple[str, int]]:
 
 
 def read_file(token: Path, name: str) -> bytes:
-    """The contents of a file of a token. Without pathlib, which takes longer than reading such a small file."""
+    """Read a file of a token. This avoids pathlib, whose overhead exceeds the time to read such a file."""
     with FileIO(f"{token}/{name}") as stream:
         return stream.readall()
 
@@ -191,14 +195,14 @@ def _encrypt_token_key(token_key: bytes, pin: str) -> bytes:
     from cryptography.hazmat.primitives.padding import PKCS7
 
     salt = secrets.token_bytes(8)
-    vector = secrets.token_bytes(16)
+    iv = secrets.token_bytes(16)
     key = hashlib.sha256(salt + pin.encode()).digest()
     for _ in range(_PBE_ROUNDS + salt[-1] - 1):
         key = hashlib.sha256(key).digest()
     padder = PKCS7(128).padder()
-    clear = padder.update(b"RJR" + token_key) + padder.finalize()
-    encryptor = Cipher(algorithms.AES(key), modes.CBC(vector)).encryptor()
-    return salt + vector + encryptor.update(clear) + encryptor.finalize()
+    plaintext = padder.update(b"RJR" + token_key) + padder.finalize()
+    encryptor = Cipher(algorithms.AES(key), modes.CBC(iv)).encryptor()
+    return salt + iv + encryptor.update(plaintext) + encryptor.finalize()
 
 
 def lock_file(token: Path, name: str) -> Path:
@@ -216,17 +220,17 @@ def write_file(path: Path | str, data: bytes) -> None:
         os.close(descriptor)
 
 
-def _set_owner(token: Path, *made: Path) -> None:
+def _set_owner(token: Path, *new_files: Path) -> None:
     """Give new files the owner, group and mode of the token, which can belong to the user of another program."""
     with suppress(FileNotFoundError):
-        wanted = (token / TOKEN_OBJECT).stat()
-        for path in made:
-            there = path.stat()
-            if (there.st_uid, there.st_gid) != (wanted.st_uid, wanted.st_gid):
+        token_stat = (token / TOKEN_OBJECT).stat()
+        for path in new_files:
+            file_stat = path.stat()
+            if (file_stat.st_uid, file_stat.st_gid) != (token_stat.st_uid, token_stat.st_gid):
                 with suppress(PermissionError):  # only root can give files away
-                    os.chown(path, wanted.st_uid, wanted.st_gid)
-            if there.st_mode != wanted.st_mode:
-                path.chmod(stat.S_IMODE(wanted.st_mode))
+                    os.chown(path, token_stat.st_uid, token_stat.st_gid)
+            if file_stat.st_mode != token_stat.st_mode:
+                path.chmod(stat.S_IMODE(token_stat.st_mode))
 
 
 def _generation(path: Path) -> int:
@@ -240,10 +244,9 @@ def _generation(path: Path) -> int:
 
 @contextmanager
 def locked(token: Path) -> Iterator[FileIO]:
-    """Lock a token as SoftHSM does; gives its change counter.
+    """Lock a token as SoftHSM does, and yield the open file of its change counter.
 
-    Raises:
-        TimeoutError: the token is locked, possibly by a frozen process.
+    Raises TimeoutError if the token stays locked, possibly by a frozen process.
     """
     descriptor = os.open(token / "generation", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     with FileIO(descriptor, "r+") as counter:

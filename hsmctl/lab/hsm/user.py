@@ -1,6 +1,7 @@
-"""The users of one HSM, in its users.json: roles, password verifiers, second factors and failed logins.
+"""The users of one emulated HSM: roles, password hashes, MFA and quorum keys, and failed logins.
 
-Rules follow the user guide (HSM users): names are not case-sensitive, and five wrong passwords lock a user on that HSM.
+Each HSM stores them in its own users.json; they are not replicated. The rules follow the user guide (HSM users): names
+are not case-sensitive, and five wrong passwords lock a user on that HSM. A "verifier" is the salted hash of a password.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ class User:
 
     @property
     def locked(self) -> bool:
-        """Whether an admin has to set a new password."""
+        """Whether too many logins have failed, so that an admin has to set a new password."""
         return self.failures >= MAX_FAILURES
 
 
@@ -71,7 +72,7 @@ class HsmUsers:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._lock = threading.Lock()
-        loaded = json.loads(path.read_text()) if path.exists() else [asdict(user) for user in _FACTORY]
+        loaded = json.loads(path.read_text()) if path.exists() else [asdict(user) for user in _FACTORY_USERS]
         self._users = {entry["name"]: user_from(entry) for entry in loaded}
 
     def all(self) -> tuple[User, ...]:
@@ -91,7 +92,7 @@ class HsmUsers:
         """
         self.check_free(name)
         with self._lock:
-            return self._store(User(name=name.lower(), role=role, verifier=_verifier(password)))
+            return self._store(User(name=name.lower(), role=role, verifier=_new_password_verifier(password)))
 
     def check_free(self, name: str) -> None:
         """Check that a new user can have this name."""
@@ -112,7 +113,7 @@ class HsmUsers:
         if admin.role is not UserRole.UNACTIVATED:
             raise Conflict("the HSM is already activated", "the admin has a password", "log in as admin")
         with self._lock:
-            self._store(replace(admin, role=UserRole.ADMIN, verifier=_verifier(password)))
+            self._store(replace(admin, role=UserRole.ADMIN, verifier=_new_password_verifier(password)))
 
     def authenticate(self, name: str, password: str) -> Verdict:
         """Check a password; wrong ones are counted, and a right one resets the count."""
@@ -122,14 +123,14 @@ class HsmUsers:
                 return Verdict.INCORRECT
             if user.locked:
                 return Verdict.LOCKED
-            right = _matches(user.verifier, password)
-            failures = 0 if right else user.failures + 1
+            is_correct = _matches(user.verifier, password)
+            failures = 0 if is_correct else user.failures + 1
             if failures != user.failures:
                 self._store(replace(user, failures=failures))
-            return Verdict.OK if right else Verdict.INCORRECT
+            return Verdict.OK if is_correct else Verdict.INCORRECT
 
     def named(self, name: str) -> User:
-        """The user with this name."""
+        """Return the user with this name. Raises Conflict if there is none."""
         user = self.get(name)
         if user is None:
             raise Conflict(f"no user {name}", "the HSM has no user with this name", "user list")
@@ -146,9 +147,9 @@ class HsmUsers:
         mfa = user.mfa and keep_mfa
         quorum = user.quorum and keep_quorum and not user.mfa
         key = user.public_key if mfa or quorum else None
-        proof = _verifier(password)
+        new_verifier = _new_password_verifier(password)
         with self._lock:
-            return self._store(replace(user, verifier=proof, failures=0, mfa=mfa, quorum=quorum, public_key=key))
+            return self._store(replace(user, verifier=new_verifier, failures=0, mfa=mfa, quorum=quorum, public_key=key))
 
     def store(self, user: User) -> None:
         """Replace the user with the same name."""
@@ -173,17 +174,17 @@ class HsmUsers:
     def put(self, name: str, user: User | None, place: int) -> None:
         """Set the user with this name at this position, or remove it if None; the rules are not checked."""
         with self._lock:
-            others = [each for each in self._users.values() if each.name != name.lower()]
+            others = [stored_user for stored_user in self._users.values() if stored_user.name != name.lower()]
             if user:
                 others.insert(place, user)
-            self._keep({each.name: each for each in others})
+            self._save_all({stored_user.name: stored_user for stored_user in others})
 
     def _store(self, user: User) -> User:
-        self._keep({**self._users, user.name: user})
+        self._save_all({**self._users, user.name: user})
         return user
 
-    def _keep(self, users: dict[str, User]) -> None:
-        write_private(self._path, json.dumps([asdict(each) for each in users.values()], indent=1).encode())
+    def _save_all(self, users: dict[str, User]) -> None:
+        write_private(self._path, json.dumps([asdict(user) for user in users.values()], indent=1).encode())
         self._users = users
 
 
@@ -198,23 +199,23 @@ def verifier(password: str) -> str:
     return (salt + _derive(salt, password)).hex()
 
 
-_FACTORY = (User(name="admin", role=UserRole.UNACTIVATED), User(name="app_user", role=UserRole.APPLIANCE))
+_FACTORY_USERS = (User(name="admin", role=UserRole.UNACTIVATED), User(name="app_user", role=UserRole.APPLIANCE))
 """The users of an HSM before its activation."""
 
 
-def _verifier(password: str) -> str:
-    """The verifier of a new password."""
+def _new_password_verifier(password: str) -> str:
+    """Return the verifier of a new password. Raises UsageError if CloudHSM does not accept the password."""
     if not 8 <= len(password) <= 32 or ":" in password:
         raise UsageError("password not allowed", "it must have 8 to 32 characters and no colon", "choose another one")
     return verifier(password)
 
 
 def _matches(verifier: str, password: str) -> bool:
-    known = bytes.fromhex(verifier)
-    return hmac.compare_digest(known[16:], _derive(known[:16], password))
+    salt_and_hash = bytes.fromhex(verifier)
+    return hmac.compare_digest(salt_and_hash[16:], _derive(salt_and_hash[:16], password))
 
 
 @lru_cache(maxsize=64)
 def _derive(salt: bytes, password: str) -> bytes:
-    """The hash of a password; remembered, because every check logs in to every HSM."""
+    """Hash a password. The result is cached, because each of hsmctl's checks logs in to every HSM."""
     return hashlib.pbkdf2_hmac("sha256", password.encode(), salt, _ROUNDS)

@@ -1,7 +1,11 @@
-"""User management operations of an HSM, by their names in a request.
+"""Handles the user management requests that the emulated cloudhsm-cli sends to one emulated HSM.
+
+`connection.py` finds a request in `OPERATIONS` and passes it to `run_operation`. A handler gets the HSM, the
+connection's login and the JSON arguments, and returns the JSON answer. Changes apply to this HSM only: the client
+repeats them on the others.
 
 Permissions follow the user guide (HSM user permissions table). Refusals have the messages of cloudhsm-cli; where AWS
-documents none, the wording is UNCONFIRMED. Changes apply to this HSM only: the client repeats them on the others.
+documents none, the wording is UNCONFIRMED.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ from hsmctl.lab.hsm.user import User, UserRole, user_from
 
 Arguments = Mapping[str, Any]
 Answer = Mapping[str, object]
-_ONE_KEY = "Quorum and MFA have to use the same key"
+_SAME_KEY_REQUIRED = "Quorum and MFA have to use the same key"
 
 
 Handler = Callable[[Administration, ClientLogin, Arguments], Answer]
@@ -31,19 +35,19 @@ Operation = tuple[frozenset[UserRole], Handler]
 
 
 def run_operation(operation: Operation, hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Run one operation."""
-    who, handler = operation
-    if who and (client.role is None or client.role not in who):
-        raise Refused("CKR_USER_NOT_LOGGED_IN", _WHO[who])
+    """Check the client's role, run the handler, and convert its errors to Refused."""
+    allowed_roles, handler = operation
+    if allowed_roles and (client.role is None or client.role not in allowed_roles):
+        raise Refused("CKR_USER_NOT_LOGGED_IN", _LOGIN_REQUIRED_MESSAGES[allowed_roles])
     try:
         return handler(hsm, client, args)
     except HsmctlError as error:
-        raise Refused("", _sentence(error)) from error
+        raise Refused("", _error_message(error)) from error
     except (KeyError, TypeError, ValueError) as error:
         raise Refused("CKR_ARGUMENTS_BAD", f"missing or wrong argument: {error}") from error
 
 
-def _sentence(error: HsmctlError) -> str:
+def _error_message(error: HsmctlError) -> str:
     return f"{error.what[:1].upper()}{error.what[1:]}: {error.why}"
 
 
@@ -51,11 +55,11 @@ def _info(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {"info": hsm.node.record.info()}
 
 
-def _members(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _list_hsm_addresses(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {"addresses": list(hsm.node.record.members(hsm.node.folder))}
 
 
-def _users(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _list_users(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {
         "users": [
             {
@@ -105,7 +109,7 @@ def _create(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer
 
 
 def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    user = _named(hsm, args)
+    user = _find_user(hsm, args)
     hsm.approve(client, ProtectedService.USER, args)
     if hsm.is_logged_in(user.name):
         raise Refused("", "User is logged in and can not be deleted")
@@ -118,7 +122,7 @@ def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer
 
 
 def _change_password(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    user = _changeable(hsm, client, args)
+    user = _find_changeable_user(hsm, client, args)
     hsm.approve(client, ProtectedService.USER, args)
     changed = hsm.users.set_password(
         user.name,
@@ -132,13 +136,13 @@ def _change_password(hsm: Administration, client: ClientLogin, args: Arguments) 
 
 def _change_mfa(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Register or remove the key for the second factor; both also set the password."""
-    user = _changeable(hsm, client, args)
+    user = _find_changeable_user(hsm, client, args)
     hsm.approve(client, ProtectedService.USER, args)
     key = args.get("public_key")
     if key is not None:
         check_challenge(key, client.challenges.pop(user.name, None), args.get("tokens"))
         if user.quorum and user.public_key != key and not args.get("change_quorum"):
-            raise Refused("", _ONE_KEY)
+            raise Refused("", _SAME_KEY_REQUIRED)
     hsm.users.set_password(user.name, str(args["password"]), keep_mfa=False, keep_quorum=False)
     # MFA also registers the user as an approver, and its removal ends that (user guide 2023, quorum and MFA).
     changed = replace(hsm.users.named(user.name), mfa=key is not None, quorum=key is not None, public_key=key)
@@ -151,7 +155,7 @@ def _register_quorum(hsm: Administration, client: ClientLogin, args: Arguments) 
     user = hsm.users.named(client.user)
     key = str(args["public_key"])
     if user.mfa and user.public_key != key:
-        raise Refused("", _ONE_KEY)
+        raise Refused("", _SAME_KEY_REQUIRED)
     check_challenge(key, client.challenges.pop(user.name, None), args.get("tokens"))
     hsm.users.store(replace(user, quorum=True, public_key=key))
     return {}
@@ -159,7 +163,7 @@ def _register_quorum(hsm: Administration, client: ClientLogin, args: Arguments) 
 
 def _read_user(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
     """Export a user with its credentials, for a clone of this cluster (cloudhsm_cli-user-replicate)."""
-    return {"user": hsm.users.exported(_named(hsm, args).name)}
+    return {"user": hsm.users.exported(_find_user(hsm, args).name)}
 
 
 def _write_user(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
@@ -169,8 +173,8 @@ def _write_user(hsm: Administration, client: ClientLogin, args: Arguments) -> An
     return {}
 
 
-def _named(hsm: Administration, args: Arguments) -> User:
-    """The user with this name and role."""
+def _find_user(hsm: Administration, args: Arguments) -> User:
+    """Return the user with the request's name and role, who must be an admin or crypto user."""
     user = hsm.users.get(str(args["username"]))
     if user is None or user.role != args["role"]:
         raise Refused("missing", "Specified user does not exist")
@@ -179,9 +183,9 @@ def _named(hsm: Administration, args: Arguments) -> User:
     return user
 
 
-def _changeable(hsm: Administration, client: ClientLogin, args: Arguments) -> User:
-    """The named user, if it may be changed: by itself, or by an admin while the user is not logged in."""
-    user = _named(hsm, args)
+def _find_changeable_user(hsm: Administration, client: ClientLogin, args: Arguments) -> User:
+    """Return the request's user, if the client is that user, or an admin while the user is logged out."""
+    user = _find_user(hsm, args)
     if user.name == client.user:
         return user
     if client.role is not UserRole.ADMIN:
@@ -197,7 +201,7 @@ USERS = frozenset({UserRole.ADMIN, UserRole.CRYPTO_USER})
 """Any logged-in user."""
 ADMINS = frozenset({UserRole.ADMIN})
 NOT_LOGGED_IN = "You must be logged in to run this command"
-_WHO: Mapping[frozenset[UserRole], str] = {
+_LOGIN_REQUIRED_MESSAGES: Mapping[frozenset[UserRole], str] = {
     USERS: NOT_LOGGED_IN,
     frozenset({UserRole.CRYPTO_USER}): "A crypto user must be logged in to run this command",
     ADMINS: "An Admin must be logged in to run this command",
@@ -205,8 +209,8 @@ _WHO: Mapping[frozenset[UserRole], str] = {
 
 OPERATIONS: Mapping[str, Operation] = {
     "hsm info": (ANYBODY, _info),
-    "members": (ANYBODY, _members),
-    "users": (ANYBODY, _users),
+    "members": (ANYBODY, _list_hsm_addresses),
+    "users": (ANYBODY, _list_users),
     "activate": (ANYBODY, _activate),
     "challenge": (ANYBODY, _challenge),
     "sign in": (ANYBODY, _sign_in),
@@ -218,4 +222,4 @@ OPERATIONS: Mapping[str, Operation] = {
     "user read": (ADMINS, _read_user),
     "user write": (ADMINS, _write_user),
 }
-"""Handlers by the name of the operation."""
+"""For each request name, the roles that may send it and its handler."""
