@@ -32,13 +32,15 @@ from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.last_copy import (
+    PAUSES,
     LastCopyInputs,
     RemovalRisks,
+    allowed_pauses,
     copies_at_risk,
     is_at_risk,
     no_last_copy,
+    owners_worth_listing,
     uneven_copies,
     unlisted_copies,
     unlisted_owners,
@@ -49,11 +51,6 @@ from hsmctl.sync.rules.last_copy import (
 )
 
 _logger = logging.getLogger(__name__)
-
-_PAUSES = 3
-"""For how many pauses of 15 seconds a key that may be new is awaited."""
-_BUSY_PAUSES = 60
-"""The same for a key that is known to be new, on a cluster whose counts show that many are on their way."""
 
 
 class RemovalCheck(Service):
@@ -130,10 +127,10 @@ class _Search:
             for key in report.evidence.keys or ():
                 first_listed.setdefault(key.reference, pauses)
             # On a busy cluster some key is always on its way; those made during the search get their time first.
-            just_made = {reference for reference, at in first_listed.items() if at and pauses - at < _PAUSES}
+            just_made = {reference for reference, at in first_listed.items() if at and pauses - at < PAUSES}
             uneven = self._problems_at_risk(report, just_made)
             are_new = all(problem.finding.is_new for problem in uneven)
-            if uneven and not has_read and (pauses >= _PAUSES or not are_new):
+            if not has_read and (pauses >= PAUSES or not are_new):
                 has_read = True
                 self._read_each_hsm(uneven, report.evidence)
                 uneven_ids = {problem.finding.problem_id for problem in uneven}
@@ -144,19 +141,20 @@ class _Search:
                 ]
             shown_ids.update(problem.finding.problem_id for problem in uneven if self._is_shown(problem, report))
             at_risk = [problem for problem in uneven if problem.finding.problem_id not in shown_ids]
-            if pauses >= min((self._allowed_pauses(problem.finding, report) for problem in at_risk), default=0):
+            most_pauses = min((allowed_pauses(problem.finding, report) for problem in at_risk), default=0)
+            if self._failure or pauses >= most_pauses:
                 break
             PROGRESS.debug("waiting for AWS to copy %s", counted(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
         copies = list(copies_at_risk(at_risk, report, self._leaving, began))
         owners = unlisted_owners(report.evidence, self._observations(report), self._service.clock.now())
+        owners_to_list = owners_worth_listing(at_risk, report.evidence, self._obstacle)
         if owners is not None:
             copies = [*unlisted_copies(self._open_problems(report), report, self._leaving, owners), *copies]
+            if any(copy.is_unlisted for copy in copies):
+                owners_to_list = owners
         if self._lists_keys and not self._failure:  # only the counts can show a key that nobody lists
             self._failure = report.evidence.failures.get(EvidenceLevel.CONTROL, "")
-        owners_to_list = self._owners_to_list(at_risk, report.evidence)
-        if owners and any(copy.is_unlisted for copy in copies):
-            owners_to_list = owners
         return RemovalRisks(
             copies=tuple(dict.fromkeys(copies)),
             basis=self._basis(report),
@@ -206,9 +204,8 @@ class _Search:
         except HsmctlError as error:
             self._failure = self._failure or f"earlier checks cannot be read: {error}"
             looks = ()
-        own_look = report.observation
-        if own_look and not any(look.at == own_look.at and look.follows == own_look.follows for look in looks):
-            looks = (*looks, own_look)
+        if report.observation:  # if it was stored too, having it twice changes nothing
+            looks = (*looks, report.observation)
         return looks
 
     def _read_each_hsm(self, problems: Sequence[OpenProblem], evidence: ClusterEvidence) -> None:
@@ -232,24 +229,6 @@ class _Search:
         if self._users_by_hsm and problem.finding.subject.topic is Topic.USERS:
             return user_remains(problem.finding.name, self._users_by_hsm, self._leaving, report.evidence)
         return not is_at_risk(problem, self._leaving, report.evidence, self._service.clock.now())
-
-    def _allowed_pauses(self, finding: Finding, report: CoverageReport) -> int:
-        """Return how many pauses to wait for a key or user that is at risk before the removal is refused."""
-        age = report.evidence.ages.get(_reference(finding))
-        if self._failure or age is None or age.was_everywhere:
-            return 0
-        if finding.is_new and report.smallest_gap > 1:
-            return _BUSY_PAUSES
-        if finding.is_new or (finding.cause == MISSING and age.earliest is None):
-            return _PAUSES
-        return 0
-
-    def _owners_to_list(self, at_risk: Sequence[OpenProblem], evidence: ClusterEvidence) -> tuple[str, ...]:
-        """Return whose keys must be listed: every owner's if only counts can show a key, else the keys' own."""
-        if evidence.keys is None:
-            return ()
-        key_users = {problem.finding.subject.name for problem in at_risk}
-        return tuple(owner for owner in evidence.unlisted_owners if self._obstacle or owner in key_users)
 
     def _basis(self, report: CoverageReport) -> str:
         if self._lists_keys:

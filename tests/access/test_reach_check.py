@@ -12,7 +12,9 @@ from support.world import CLUSTER, HSMS, NOW, SilentNetwork
 from support.world_faults import FAULTS, healthy
 
 from hsmctl.access.reach_check import ReachCheck
+from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, Denied, ExitCode
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind
 from hsmctl.net.rules.finding import NetVerdict
@@ -127,3 +129,33 @@ def test_a_zone_that_a_client_cannot_reach_gets_a_warning(world):
     ran = planned(world, "hsm add --zone us-east-1c")
     assert ran.code == ExitCode.OK
     assert "warning: app1 will not reach a new HSM in us-east-1c" in ran.out
+
+
+def reach_checks(world, context, hsm_id):
+    """Plan to remove an HSM, and return the checks of the clients' paths."""
+    connection = world.hsmctl(context)
+    plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [hsm_id], {})
+    steps = connection.use(ReachCheck).add_reach_check(plan, {}).steps
+    return [check for step in steps for check in step.preconditions if check.key == SafetyCheck.REACH]
+
+
+def test_a_cluster_without_clients_gets_no_check(world):
+    assert reach_checks(world, replace(world.context, clients=()), REACHED) == []
+
+
+def test_no_client_uses_a_cluster_before_its_activation(world):
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.INITIALIZED)
+    assert reach_checks(world, world.context, REACHED) == []
+
+
+def test_no_client_uses_an_hsm_that_aws_could_not_create(world):
+    FAULTS["hsm-failed"](world)
+    assert reach_checks(world, world.context, world.plane.held[CLUSTER].hsms[-1].hsm_id) == []
+
+
+def test_the_last_hsm_is_deleted_although_a_client_reaches_it(world, tmp_path):
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[:1])
+    words = f"cluster scale --to 0 {SMALL} --confirm {CLUSTER[-6:]}".split()
+    hsmctl(world, *words, context=world.context, folder=tmp_path)
+    assert not world.plane.held[CLUSTER].active_hsms

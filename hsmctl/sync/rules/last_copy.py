@@ -23,7 +23,7 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import LIMIT
 from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.host.rules.user import FULL, HsmUser, Trouble
-from hsmctl.state.rules.observation import RECENT, Finding, Observation, Subject, Topic, keys_of
+from hsmctl.state.rules.observation import RECENT, Finding, Observation, SeenKey, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -42,6 +42,10 @@ from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, last_unlist
 _SAME_VALUE = ("attributes", "sharing")
 """The causes with which every HSM has the key's value."""
 _MOST_NAMED = 3
+PAUSES = 3
+"""For how many pauses of 15 seconds a key that may be new is awaited."""
+BUSY_PAUSES = 60
+"""The same for a key that is known to be new, on a cluster whose counts show that many keys are being copied."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -160,13 +164,37 @@ def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
     return {*evidence.active} - {*leaving, *evidence.unhealthy}
 
 
+def allowed_pauses(finding: Finding, report: CoverageReport) -> int:
+    """Return for how many pauses AWS may still copy a key that is at risk, before the removal is refused."""
+    age = report.evidence.ages.get(finding.key.reference) if finding.key else None
+    if age is None or age.was_everywhere:
+        return 0
+    if finding.is_new and report.smallest_gap > 1:
+        return BUSY_PAUSES
+    if finding.is_new or (finding.cause == MISSING and age.earliest is None):
+        return PAUSES
+    return 0
+
+
+def owners_worth_listing(at_risk: Sequence[OpenProblem], evidence: ClusterEvidence, obstacle: str) -> tuple[str, ...]:
+    """Return the unlisted crypto users whose listing could show where the keys at risk are.
+
+    `obstacle` says why the HSMs were not read one by one. Then only counts can locate a key, and counts need the keys
+    of every user. Without an obstacle, the user who listed the key is enough.
+    """
+    if evidence.keys is None:
+        return ()
+    key_users = {problem.finding.subject.name for problem in at_risk}
+    return tuple(owner for owner in evidence.unlisted_owners if obstacle or owner in key_users)
+
+
 def copies_at_risk(
     problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], began: datetime
 ) -> Iterator[CopyAtRisk]:
     """Yield what a removal may lose: these problems and, unless all users were listed, what counts suggest."""
     for problem in problems:
         finding = problem.finding
-        if finding.key and _is_new_and_gone(finding, report.evidence):
+        if finding.key and finding.is_new and _is_gone(finding.key, finding.subject, report.evidence):
             says = (
                 f"key {printable(finding.key.label)} was new at {instant(problem.found_in.at)}, and the HSMs that "
                 "answer do not list it: it was deleted since, or is only on an HSM that does not answer"
@@ -180,18 +208,22 @@ def copies_at_risk(
         yield CopyAtRisk(name or finding.name or finding.says, says, finding.subject.topic is Topic.USERS)
     lists_all_users = report.evidence.users is not None and report.evidence.reaches_all
     for gap in report.findings:
-        is_unexplained = gap.kind is EvidenceKind.COUNT and gap.name == USER_METRIC and not lists_all_users
+        is_unexplained = gap.name == USER_METRIC and not lists_all_users
         if is_unexplained and gap.hsms and {*gap.hsms} >= _remaining(report.evidence, leaving):
             yield CopyAtRisk("", gap.sentence, is_user=True)
 
 
-def _is_new_and_gone(finding: Finding, evidence: ClusterEvidence) -> bool:
-    """Return whether a key that was being copied is absent from a whole listing of its owner on only some HSMs."""
-    if not (finding.is_new and finding.key) or evidence.reaches_all or evidence.keys is None:
+def _is_gone(key: SeenKey, subject: Subject, evidence: ClusterEvidence) -> bool:
+    """Return whether the HSMs that answer no longer list a key, while another HSM does not answer.
+
+    `subject` names the crypto user who listed the key before. Only a complete listing by that user counts.
+    """
+    listed_keys = evidence.keys or ()
+    if evidence.reaches_all:
         return False
-    if finding.subject not in map(keys_of, evidence.as_users) or (evidence.total or 0) > len(evidence.keys):
+    if subject not in map(keys_of, evidence.as_users) or (evidence.total or 0) > len(listed_keys):
         return False
-    return not KeyIndex(map(seen_key, evidence.keys)).same_as(finding.key)
+    return not KeyIndex(map(seen_key, listed_keys)).same_as(key)
 
 
 def unlisted_owners(
@@ -242,8 +274,9 @@ def why_incomplete(report: CoverageReport) -> str:
         )
     if EvidenceLevel.LOGIN in evidence.failures:
         return evidence.failures[EvidenceLevel.LOGIN]
+    user_names = {user.name for user in evidence.users or ()}
     for other in evidence.unlisted:
-        if other.accepted and other.has_failed and other.user in evidence.unlisted_owners:  # only checks accept that
+        if other.has_failed and other.user in user_names:
             return f"{other.user}: {other.why}"
     if not evidence.reaches_all:
         return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
@@ -338,7 +371,7 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     if repairs:
         yield joined(", then ", repairs)
     if not has_unlisted and not all(copy.is_user for copy in risks.copies):
-        if risks.owners_to_list and risks.password_command:
+        if risks.password_command:
             yield f"let hsmctl list the keys of {some(risks.owners_to_list)}: " + risks.password_command
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
