@@ -261,9 +261,9 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     if evidence.users is not None:
         parts.append(counted(len(evidence.users), "user"))
     key_scope = evidence.key_scope
-    if evidence.keys is None or key_scope is None:
+    if key_scope is None:
         return f"{'; '.join(parts)}; keys not read", False
-    listed = len(evidence.keys)
+    listed = len(evidence.keys or ())
     parts.append(f"{counted(listed, 'key')} checked as {user_names(evidence.as_users)}")
     on_hsms = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
     if on_hsms is not None and key_scope.complete and 0 < on_hsms - listed <= _MOST_CERTIFICATES:

@@ -21,6 +21,7 @@ from hsmctl.cluster.rules.audit_log import OPCODES, gaps
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED, CountGaps, odd_ones
 from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.rules.observation import NEVER
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, Clue, ClusterEvidence, KeyAge, minute
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_keys, without_session_keys
@@ -58,6 +59,7 @@ class KeyLocator:
     def __init__(self, evidence: ClusterEvidence, history: CountHistory) -> None:
         self._evidence = evidence
         self._history = history
+        self._now = evidence.at or NEVER  # evidence without a time has no counts, and nothing in it has lasted
         self._counts = history.settled()
         # The counts of a busy cluster are reduced to the gaps that stay, which new keys do not cause.
         counted_keys = evidence.missing_keys if history.is_quiet else evidence.overdue_keys
@@ -141,10 +143,7 @@ class KeyLocator:
         failed = frozenset() if was_everywhere else logged.failed
         if not evidence.sees_every_hsm:
             return deleted, behind | failed, False
-        # An HSM that is behind by the number of missing keys lacks each of them.
-        by_counts = {hsm_id for hsm_id in behind if key_gaps[hsm_id] == self._missing}
-        if counts and len(by_counts) > 1 and not (evidence.sees_every_key or counts.at_once):
-            by_counts = set()  # gaps that appeared one after the other are likely to be those of several keys
+        by_counts = self._lacking_every_key(counts) if counts else set()
         counts_are_certain = evidence.sees_every_key and self._is_steady()
         if deleted:
             deletions_are_certain = self._deletions_fit and self._is_steady()
@@ -158,6 +157,13 @@ class KeyLocator:
         if by_logs and counts_agree:
             return by_logs, behind, False
         return set(), behind | by_logs | failed, False
+
+    def _lacking_every_key(self, counts: CountGaps) -> set[str]:
+        """Return the HSMs that are behind by the number of missing keys, and so lack each of them."""
+        hsm_ids = {hsm_id for hsm_id, gap in counts.gaps.items() if gap == self._missing}
+        if len(hsm_ids) > 1 and not (self._evidence.sees_every_key or counts.at_once):
+            return set()  # gaps that appeared one after the other are likely to be those of several keys
+        return hsm_ids
 
     def _left_out_of_copy(self, key: ReportedKey, logged: LoggedKey) -> set[str]:
         """The one HSM that the client's copy did not reach, if the logs show one.
@@ -180,7 +186,7 @@ class KeyLocator:
     def _holders(self, counts: CountGaps | None) -> set[str]:
         """The fullest HSMs, if they have every missing key: another is behind by all, or they count all listed keys."""
         evidence = self._evidence
-        if counts is None or evidence.at is None or evidence.at - counts.at > FRESH:
+        if counts is None or self._now - counts.at > FRESH:
             return set()
         if not (evidence.sees_every_hsm and evidence.sees_every_key) or self._history.trend.smallest > 1:
             return set()
@@ -198,7 +204,7 @@ class KeyLocator:
             if self._other_keys_changed(counts.since - _SAME_TIME):
                 return False  # the gap is older than the key, and can be that of the others
             fell = False  # the count before the fall did not include this key
-        return not logged.deleted and hsm_id in self._whole_logs and (fell or hsm_id in logged.holders)
+        return hsm_id in self._whole_logs and (fell or hsm_id in logged.holders)
 
     def _other_keys_changed(self, since: datetime) -> bool:
         """Whether the logs have recent entries about keys that are not missing."""
@@ -211,7 +217,7 @@ class KeyLocator:
         )
 
     def _is_new(self, since: datetime) -> bool:
-        return self._evidence.at is None or self._evidence.at - since < SETTLED
+        return self._now - since < SETTLED
 
     def _listed_long_ago(self) -> bool:
         return any(not self._is_new(at) for at in self._evidence.listed_at)
@@ -219,8 +225,7 @@ class KeyLocator:
     def _is_steady(self) -> bool:
         """Whether a check of 15 minutes ago or more listed the same keys, and the gaps have been steady since."""
         counts = self._counts
-        now = self._evidence.at
-        if counts is None or now is None or now - counts.at > FRESH:
+        if counts is None or self._now - counts.at > FRESH:
             return False
         if self._history.trend.smallest > 1 or (self._has_new_keys and sum(map(bool, counts.gaps.values())) > 1):
             return False  # a gap may be that of keys on their way
