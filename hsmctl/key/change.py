@@ -218,9 +218,9 @@ class KeyChange(Service):
         was_disabled = [key for key in chosen if disabled(key)]
         never_disabled = set(other_halves(was_disabled, keys))
         for key in chosen:
-            record = disabled(key)
-            if record is None and key in never_disabled:
+            if key in never_disabled:
                 continue
+            record = disabled(key)
             if record is None:
                 why = "this machine's journal has no record that it was disabled"
                 raise Conflict(
@@ -654,8 +654,9 @@ def _lost_by_other_users(reports: Sequence[ReportedKey | None]) -> str:
 
 def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:
     """Return a warning about the certificates of private keys that a plan deletes."""
-    certificates = [key for key in keys if key.identity.object_class is ObjectClass.CERTIFICATE and key not in chosen]
-    kept = [certificate for key in chosen for certificate in certificates_named_like(key, certificates)]
+    certificates = [key for key in keys if _is_certificate(key)]
+    of_deleted_keys = [certificate for key in chosen for certificate in certificates_named_like(key, certificates)]
+    kept = [certificate for certificate in of_deleted_keys if certificate not in chosen]
     if not kept:
         return ""
     if len(kept) > 1:
