@@ -1,4 +1,9 @@
-"""A plan and its result, as documents and as text."""
+"""Converts a plan and its result into documents for JSON, and into text.
+
+A plan describes a change as steps and preconditions, which the text calls safety checks. `run_change` in `change.py`
+prints the plan with these functions before it runs or for --dry-run, and prints a `CompletedChange` afterwards. The
+short text sums up the checks that passed; `-o wide` and JSON list all of them.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +31,15 @@ class PreconditionRow:
     """A precondition of a plan or a step."""
 
     what: str
+    """The condition, as a sentence."""
     holds: bool
     waived: str | None
     """The reason given for ignoring it, if it was waived."""
     grade: str
+    """How the result is known: proved, reported or inferred."""
     why: str | None
     way_out: str | None
+    """How to meet or override the condition; null if there is no advice."""
     problem: str | None = None
     """What is wrong; null if it holds."""
     partial: bool = False
@@ -45,11 +53,13 @@ class StepRow:
     number: int
     action: str
     says: str
+    """What the step does, in words."""
     effect: str
-    """wait, change, or destroy, which must be confirmed."""
+    """One of wait, change and destroy. A step that destroys must be confirmed."""
     states: tuple[str, ...]
     """The cluster states in which it can start."""
     permissions: tuple[str, ...]
+    """The IAM actions that the step needs."""
     usual_seconds: float | None
     preconditions: tuple[PreconditionRow, ...]
     """The preconditions of this step, in addition to those of the plan."""
@@ -105,7 +115,7 @@ def plan_document(plan: Plan) -> PlanShown:
         destructive=plan.destructive,
         confirmation=plan.confirmation if needs_confirmation else None,
         ready=not plan.unmet,
-        preconditions=tuple(map(_precondition, plan.preconditions)),
+        preconditions=tuple(map(_precondition_row, plan.preconditions)),
         steps=tuple(step_document(number, step) for number, step in enumerate(plan.steps, 1)),
         permissions=plan.permissions,
         warnings=plan.warnings,
@@ -119,7 +129,10 @@ def folded_document(plan: Plan) -> PlanShown:
 
 
 def change_document(finished: OperationFinished, plan: Plan, next_command: str = "") -> CompletedChange:
-    """Return the result of a plan as a document; long texts such as certificates are shown by `operation show` only."""
+    """Return the result of a plan as a document, without results of several lines such as certificates.
+
+    Only `operation show` has those.
+    """
     short_results = {name: value for name, value in finished.found.items() if "\n" not in value}
     target = finished.found.get("cluster_id", plan.target)
     return CompletedChange(
@@ -144,13 +157,13 @@ def step_document(number: int, step: Step) -> StepRow:
         states=tuple(sorted(step.states)),
         permissions=step.permissions,
         usual_seconds=usual_seconds,
-        preconditions=tuple(map(_precondition, step.preconditions)),
+        preconditions=tuple(map(_precondition_row, step.preconditions)),
         undo_days=step.undo_days,
         undone_by=step.undone_by or None,
     )
 
 
-def _precondition(precondition: Precondition) -> PreconditionRow:
+def _precondition_row(precondition: Precondition) -> PreconditionRow:
     return PreconditionRow(
         what=precondition.what,
         holds=precondition.holds,
@@ -167,32 +180,35 @@ def plan_lines(plan: PlanShown, names: ClusterNames) -> Iterator[str]:
     """Yield the whole plan as text, with every safety check and how its result is known."""
     yield from _title_lines(plan, names)
     # All removals have the same preconditions: the text lists each once, the document lists them for each step.
-    of_steps = (precondition for step in plan.steps for precondition in step.preconditions)
-    for precondition in dict.fromkeys((*plan.preconditions, *of_steps)):
+    step_preconditions = (precondition for step in plan.steps for precondition in step.preconditions)
+    for precondition in dict.fromkeys((*plan.preconditions, *step_preconditions)):
         yield from _precondition_lines(precondition, wide=True)
     yield from map(_step_line, plan.steps)
     yield from _closing_lines(plan)
 
 
 def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precondition] = ()) -> Iterator[str]:
-    """Yield what needs a decision, one line for the checks that passed, and the steps unless the plan is refused.
+    """Yield the short text of a plan.
 
-    `left_out` are failed checks that the caller reports itself.
+    It has the checks that need a decision, one line for those that passed, and the steps unless the plan is refused.
+
+    Args:
+        left_out: Failed checks that the caller reports itself.
     """
     document = folded_document(plan)
     checks = fold_checks(plan)
     yield from _title_lines(document, names)
     for check in checks.for_decision:
         if (check.what, check.why) not in [(other.what, other.why) for other in left_out]:
-            yield from _precondition_lines(_precondition(check), wide=False)
+            yield from _precondition_lines(_precondition_row(check), wide=False)
     if len(checks.passed) == 1:
-        yield from _precondition_lines(_precondition(checks.passed[0]), wide=False)
+        yield from _precondition_lines(_precondition_row(checks.passed[0]), wide=False)
     elif checks.passed:
         other = "other " if checks.for_decision else ""
         yield f"  {Mark.REPORTED.glyph} {len(checks.passed)} {other}safety checks passed (-o wide lists them)"
     yield from (f"  {Mark.UNREADABLE.glyph} {limit}" for limit in checks.limits)
     for check in checks.partial:
-        yield from _precondition_lines(_precondition(check), wide=False)
+        yield from _precondition_lines(_precondition_row(check), wide=False)
     if document.ready:
         yield from map(_step_line, document.steps)
     yield from _closing_lines(document)
@@ -235,7 +251,13 @@ def _how_to_apply(plan: PlanShown) -> str:
 
 
 def plan_view(plan: Plan, runnable: Callable[[Plan], Plan]) -> View[PlanShown]:
-    """Return the view of a dry run. Its text folds checks and waits, and sums up keys; `-o wide` and JSON have all."""
+    """Return the view of a dry run, whose text is the short one unless `-o wide` is given.
+
+    The short text sums up passed checks, waits, and steps for many keys.
+
+    Args:
+        runnable: Completes the commands that the plan suggests, so that they run as they are printed.
+    """
 
     def lines(document: PlanShown, page: Page) -> Iterator[str]:
         if page.wide:
