@@ -1,6 +1,6 @@
 """Knows the syntax of names and ARNs in Secrets Manager and Parameter Store, without calling AWS.
 
-It lets `config check` and the code that reads passwords explain a malformed name before any request is sent.
+With it, `config check` and `config set` explain a malformed name before any request is sent.
 """
 
 from __future__ import annotations

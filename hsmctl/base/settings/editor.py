@@ -55,12 +55,12 @@ class ConfigFile:
     def __init__(self, path: Path, text: str) -> None:
         self.path = path
         self.warnings: list[str] = []
-        """What later commands will miss, such as a file that does not exist yet; complete after `editing`."""
+        """Problems that may fail later commands, such as a missing file. They are complete once the file is written."""
         self.removed: list[str] = []
-        """The keys that were removed, also those that another one has replaced."""
+        """The dotted keys that were removed, including those that conflicted with a newly set key."""
         self._text = TomlText(text)
         self._document = self._text.document()
-        """What the text must mean."""
+        """The intended content. The edited text must parse to the same."""
 
     @property
     def text(self) -> str:
