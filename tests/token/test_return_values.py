@@ -31,3 +31,7 @@ def test_a_busy_hsm_is_explained_by_name_and_number() -> None:
 
 def test_unknown_return_values_are_not_explained() -> None:
     assert explain("CKR_NONSENSE") is explain("CKR_0Xzz") is explain(0x7FFFFFFF) is None
+
+
+def test_a_decimal_number_may_have_leading_zeros():
+    assert explain("00160").name == "CKR_PIN_INCORRECT"

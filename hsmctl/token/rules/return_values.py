@@ -44,8 +44,8 @@ def explain(name_or_number: str | int) -> Ckr | None:
     if isinstance(name_or_number, int):
         return _BY_NUMBER.get(name_or_number)
     word = name_or_number.strip()
-    if re.fullmatch(r"0[xX][0-9a-fA-F]+|\d+", word):
-        return _BY_NUMBER.get(int(word, 0))
+    if re.fullmatch(r"[0-9]{1,20}", word):
+        return _BY_NUMBER.get(int(word))
     name = word.upper().removeprefix("CKR_")
     if name.startswith("0X"):
         if re.fullmatch(r"0X[0-9A-F]+", name):
