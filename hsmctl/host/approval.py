@@ -1,4 +1,9 @@
-"""What a login to cloudhsm-cli can need: the admin, the PIN breaker's consent, approvals, and a signing key."""
+"""Types for logging in to cloudhsm-cli as an admin, and for quorum approvals.
+
+`AdminAccess` is stored with each step of a plan that an admin runs on a client host, so that another process can resume
+it. `SigningKey` signs MFA and quorum tokens. `LoginGate` is how the PIN breaker, hsmctl's guard against resending a
+refused password, sees every login.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,8 @@ if TYPE_CHECKING:
     from hsmctl.token.rules.replica import Replica
 
 LoginGate = Callable[["Replica", "Login", float], AbstractContextManager[None]]
-"""A context around each login, which allows or refuses it. The number is the deadline."""
+"""Returns a context manager around one login, which can refuse it and records a rejected password. Its arguments are
+where the login happens, the credentials, and the deadline."""
 Approval = Mapping[str, Any]
 """A signed token file of cloudhsm-cli."""
 
@@ -31,7 +37,7 @@ class SigningKey:
     sign: Callable[[bytes], bytes]
     """Signs a SHA-256 digest with RSA PKCS#1 v1.5, or with ECDSA in ASN.1."""
     sign_data: Callable[[bytes], bytes] | None = None
-    """Hashes data and signs it, for a key whose HSM may demand another hash."""
+    """Hashes and signs data, for a key whose HSM may require a hash other than SHA-256."""
 
     def sign_document(self, data: bytes) -> bytes:
         """Return the detached signature of a report or manifest."""
@@ -50,13 +56,19 @@ class AdminAccess(Inputs):
     admin: str = ADMIN_NAME
     """The admin who logs in."""
     admin_sink: str | None = None
-    """The place of the admin's password, if it is not the context's."""
+    """Where the admin's password is stored; None uses the place that the context configures."""
     admin_key: str = ""
-    """The admin's MFA key, if there is one."""
+    """The admin's MFA key; empty without MFA."""
     bundle: str = ""
-    """The bundle file for approvals, if they are needed."""
+    """The file in which quorum approvals are collected; empty if none are needed."""
 
     def step(self, action: str, says: str, effect: Effect = Effect.CHANGE, *step_inputs: Inputs, **texts: str) -> Step:
-        """Return a step that the admin runs through the client host, with the inputs of its kind beside these."""
+        """Build a plan step that the admin runs through the client host.
+
+        Its stored inputs are this object's fields, `step_inputs` and `texts`.
+
+        Args:
+            says: The description of the step that the operator sees.
+        """
         inputs = {name: text for group in (self, *step_inputs) for name, text in group.stored().items()}
         return Step(action=action, says=says, effect=effect, inputs={**inputs, **texts})

@@ -1,4 +1,8 @@
-"""What a client host can do, this machine or one over SSH."""
+"""The interface of a client host: a machine from which hsmctl reaches the HSMs.
+
+`LocalHost` (this machine), `SshHost` and `ExecHost` (behind a configured command) implement it. Callers use it to run
+commands and to open TCP connections from that machine. Deadlines are values of `time.monotonic()`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ class ClientHost(Protocol):
 
     @property
     def name(self) -> str:
-        """The name of the host in the context."""
+        """The name of the host in the context, which is the selected set of hsmctl's settings."""
         ...
 
     @property

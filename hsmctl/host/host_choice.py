@@ -1,6 +1,8 @@
-"""Chooses the client host for cloudhsm-cli or the PKCS#11 library: the first that serves the cluster and reaches it.
+"""Chooses the client host on which cloudhsm-cli or the PKCS#11 library is started.
 
-The choice ends before any login, so neither a password nor a change is ever repeated on another host.
+A caller describes the start in a `HostSearch`, and gets the program from the first host that serves the cluster (is
+configured for it) and reaches its HSMs. Hosts are tried in order; when one stays silent, the next is started in
+parallel. The choice ends before any login, so neither a password nor a change is ever repeated on another host.
 """
 
 from __future__ import annotations
@@ -22,10 +24,11 @@ from hsmctl.host.skip_notices import SkipNotices
 
 T = TypeVar("T")
 HEAD_START_SECONDS = 6.0
-"""How long a host may be silent before the next is tried beside it. A slow host is never given up for a worse one."""
+"""How long a host may be silent before the next is tried in parallel. The slow host can still win."""
 _COSTLY_SECONDS = 2.0
+"""A failure that took this long makes the host be tried last for a while."""
 _POSTPONED_SECONDS = 30.0
-"""How long a host whose failure was slow or a refusal is tried last: one command opens several sessions."""
+"""How long a host is tried last after a slow failure or a refusal; one command opens many sessions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,9 +38,10 @@ class HostSearch(Generic[T]):
     cluster_id: str
     hosts: Sequence[str]
     prepare: Callable[[str, ExitStack], Callable[[], T]]
-    """Checks that a host serves the cluster, and returns what connects from there. The stack closes what they open."""
+    """Checks that the named host serves the cluster, and returns a function that connects from there. Both register
+    what they open with the stack."""
     none_serves: Callable[[Mapping[str, HsmctlError]], HsmctlError]
-    """Joins the errors of hosts of which none could be prepared."""
+    """Combines the errors, by host, into one if no host could be prepared."""
 
 
 @dataclass(eq=False)
@@ -48,23 +52,28 @@ class _Attempt(Generic[T]):
     began: float
     resources: ExitStack = field(default_factory=ExitStack)
     serves: bool = False
+    """Whether the host has been found to be configured for the cluster."""
     program: T | None = None
     error: BaseException | None = None
     decided: threading.Event = field(default_factory=threading.Event)
+    """Set when the search has ended."""
     report_late_error: Callable[[HsmctlError], None] | None = None
     """Set if another host was chosen before this one had ended."""
 
-    def run(self, search: HostSearch[T], news: queue.SimpleQueue[_Attempt[T] | None]) -> None:
-        """Report progress as None and the end as itself; then close whatever the search has not taken over."""
+    def run(self, search: HostSearch[T], progress: queue.SimpleQueue[_Attempt[T] | None]) -> None:
+        """Try the host in its own thread, and put None on `progress` once prepared and this attempt at the end.
+
+        Then wait for the search to end, and close the resources unless the search has taken them over.
+        """
         with self.resources:
             try:
                 connect = search.prepare(self.host, self.resources)
                 self.serves = True
-                news.put(None)
+                progress.put(None)
                 self.program = connect()
             except BaseException as error:  # noqa: BLE001 - raised again by the thread that searches
                 self.error = error
-            news.put(self)
+            progress.put(self)
             self.decided.wait()
             is_exiting = not threading.main_thread().is_alive()  # hsmctl itself then closes the connection
             if self.report_late_error and self.serves and isinstance(self.error, HsmctlError) and not is_exiting:
@@ -95,7 +104,12 @@ class HostChoice:
         remember: Callable[[str, str, str], None],
         head_start: float = HEAD_START_SECONDS,
     ) -> None:
-        """Set up the choice; `remember` stores, for a cluster and a host, that the host is cut off from the HSMs."""
+        """Prepare the choice.
+
+        Args:
+            notices: Tells the operator about skipped hosts.
+            remember: Called with a cluster id, a host and a message, to store that the host cannot reach the HSMs.
+        """
         self._clock = clock
         self._notices = notices
         self._remember = remember
@@ -105,26 +119,26 @@ class HostChoice:
     def start(self, search: HostSearch[T], stack: ExitStack, skipped: list[SkippedHost] | None = None) -> T:
         """Start the program on the first host that works; it stays open until `stack` is closed.
 
-        A caller that gives `skipped` gets the hosts that were tried in vain there, and shows them itself.
+        Raises HsmctlError if no host works, preferring the error of a host that serves the cluster.
 
-        Raises:
-            HsmctlError: no host works. It is the error of one that serves the cluster, if any does.
+        Args:
+            skipped: If given, the hosts that failed are added to it, and the caller must show them.
         """
         postponed = self._postponed_failures(search)
         failures: dict[str, _Failure] = {}
         if len(search.hosts) == 1:
-            chosen = _try_alone(search, stack, failures)
+            host_and_program = _try_alone(search, stack, failures)
         else:
-            chosen = self._try_in_turn(
+            host_and_program = self._try_in_turn(
                 search, sorted(search.hosts, key=lambda host: host in postponed), stack, failures
             )
-        passed_hosts = search.hosts[: search.hosts.index(chosen[0])] if chosen else search.hosts
+        passed_hosts = search.hosts[: search.hosts.index(host_and_program[0])] if host_and_program else search.hosts
         skipped_hosts = _describe_failures(search, passed_hosts, postponed | failures)
         if skipped is not None:
             skipped += skipped_hosts
-        if chosen is None:
+        if host_and_program is None:
             raise _final_error(search, failures)
-        used_host, program = chosen
+        used_host, program = host_and_program
         self._postponed.pop((search.cluster_id, used_host), None)
         for host in skipped_hosts:
             if host.name in failures:
@@ -152,18 +166,21 @@ class HostChoice:
     def _try_in_turn(
         self, search: HostSearch[T], waiting_hosts: list[str], stack: ExitStack, failures: dict[str, _Failure]
     ) -> tuple[str, T] | None:
-        """Return the host that connects first, with its program. Each begins when the last has failed or is silent."""
-        news: queue.SimpleQueue[_Attempt[T] | None] = queue.SimpleQueue()
+        """Return the first host that connects, with its program, or None if all fail.
+
+        The next host is started when the previous one has failed or has been silent for the head start.
+        """
+        progress: queue.SimpleQueue[_Attempt[T] | None] = queue.SimpleQueue()
         running: list[_Attempt[T]] = []
         with ExitStack() as decision:
             while waiting_hosts or running:
                 if waiting_hosts and all(attempt.host in failures for attempt in running):
                     running.append(_Attempt(waiting_hosts.pop(0), self._clock.monotonic()))
                     decision.callback(running[-1].decided.set)
-                    attempt = partial(running[-1].run, search, news)
+                    attempt = partial(running[-1].run, search, progress)
                     threading.Thread(target=copy_context().run, args=(attempt,), daemon=True).start()
                 try:
-                    ended = news.get(timeout=self._head_start if waiting_hosts else None)
+                    ended = progress.get(timeout=self._head_start if waiting_hosts else None)
                 except queue.Empty:
                     silence = Overtaken(f"no answer within {self._head_start:.0f} s")
                     failures[running[-1].host] = _Failure(silence, running[-1].serves, _COSTLY_SECONDS)
@@ -185,7 +202,7 @@ class HostChoice:
 
 
 def _try_alone(search: HostSearch[T], stack: ExitStack, failures: dict[str, _Failure]) -> tuple[str, T] | None:
-    """Return the only host with its program, which needs no thread."""
+    """Try the only host without a thread. Return it with its program, or None if it cannot be prepared."""
     (host,) = search.hosts
     try:
         connect = search.prepare(host, stack)

@@ -1,1 +1,1 @@
-"""What host asks of the outside world."""
+"""The input and output for client hosts: SSH, terminals, remote files and the dialog with cloudhsm-cli."""

@@ -1,12 +1,12 @@
-"""Parses the answers of cloudhsm-cli: HSMs, users, trust anchors, quorum tokens and values, pages of keys.
+"""Parses the output of AWS's cloudhsm-cli into HSMs, users, trust anchors, quorum data and keys.
+
+`answer` finds the "envelope", the JSON object with `error_code` and `data`, and raises the command's error or returns
+the data. The other public functions each convert the data of one command. Prompts and log lines can surround the JSON,
+and some failures are printed as `Error: "..."` without JSON; such output becomes an error with the original text.
 
 Releases of Client SDK 5 and pages of the user guide (cloudhsm_cli-reference) differ: strings for booleans, numbers in
-objects, missing members. All known forms are read, and unknown members are kept. An answer without its list, or an
-entry without its name, is an error; nothing is guessed.
-
-Prompts and log lines can surround the JSON, and some failures are printed as `Error: "..."` without JSON. Output
-without JSON becomes an error with the original text. A JSON answer that cannot be read is an error too, never an empty
-answer.
+objects, missing members. All known forms are read, and unknown members are kept. Nothing is guessed: unreadable JSON, a
+missing list or an entry without its name is an error, never an empty answer.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ _LOG_LINE = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d\S* +\[?(?:TRACE|DEBUG|INFO|WARN|
 _PANIC = r"thread '[^'\n]*'(?: \(\d+\))? panicked at "
 _BACKTRACE = r"note: (?:run with|Some details)"
 LOG_START = re.compile(f"{_LOG_LINE}|{_PANIC}|{_BACKTRACE}")
-"""What cloudhsm-cli prints from threads of its own, at any moment, if it cannot write its log file."""
+"""Matches the start of a log line or panic, which cloudhsm-cli prints at any time without a log file."""
 _MESSAGE = rf"(?:{_LOG_LINE}.*|{_PANIC}(?:(?:[^\n>]*\n)+?{_BACKTRACE}.*|.*:\n.*|.*[^:\n])|{_BACKTRACE}.*)\n"
 _BETWEEN_ANSWERS = re.compile(rf'^([^"\n]{{0,200}}?[>:] ?)??(?:(?(1)\n?){_MESSAGE})+', re.MULTILINE)
-"""Such messages at the start of a line, or after a prompt or a question. A key's label is in neither place."""
-_EARLY = re.compile(r"^\s*Error: *(.*)$", re.MULTILINE)
+"""Matches log messages at the start of a line or after a prompt or question, so never in a key's label."""
+_STARTUP_ERROR = re.compile(r"^\s*Error: *(.*)$", re.MULTILINE)
 _OBJECT = re.compile(r'\{\s*"')
-_MOST_BROKEN = 100
+_MAX_BROKEN_OBJECTS = 100
 """How many unreadable objects are skipped; each of them costs a pass over the whole text."""
 _DECODER = json.JSONDecoder()
 
@@ -76,12 +76,12 @@ class CliAnswer:
 
 @dataclass(frozen=True, slots=True)
 class CliExchange:
-    """What cloudhsm-cli has printed when it started, or for a command, or for the reply to a question."""
+    """One piece of cloudhsm-cli's output: at its start, after a command, or after a reply to a question."""
 
     command: str
     """The command without its options, or `cloudhsm-cli interactive` for the start of a session."""
     printed: str
-    """With control sequences and the names of users and keys, but without passwords."""
+    """The output, including control sequences and names of users and keys, but without passwords."""
     seconds: float
     mode: CliMode
 
@@ -90,7 +90,7 @@ CliListener = Callable[[CliExchange], None]
 
 
 def ignore_exchange(_: CliExchange) -> None:
-    """Do nothing; the listener of those who need only the answers."""
+    """Do nothing. This is the default listener, for callers that need only the answers."""
 
 
 def command_name(line: str) -> str:
@@ -114,7 +114,7 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
     """
     envelope = find_envelope(stdout) or find_envelope(stderr)
     if envelope is None:
-        raise _without_envelope(what, stdout, stderr)
+        raise _error_without_envelope(what, stdout, stderr)
     code = envelope["error_code"]
     data = envelope.get("data")
     if isinstance(code, bool) or not isinstance(code, int):
@@ -139,7 +139,7 @@ def envelopes(text: str) -> Iterator[dict[str, Any]]:
     plain = cleaned(text)
     end = 0
     broken = 0
-    while broken < _MOST_BROKEN:
+    while broken < _MAX_BROKEN_OBJECTS:
         start = _OBJECT.search(plain, end)
         if start is None:
             return
@@ -151,19 +151,19 @@ def envelopes(text: str) -> Iterator[dict[str, Any]]:
 
 
 def cleaned(text: str) -> str:
-    """The text without terminal control sequences. Lines that end with a backslash are joined with the next one."""
+    """Remove terminal control sequences, normalize line ends, and join lines that end with a backslash."""
     return _ESCAPE.sub("", text).replace("\r\n", "\n").replace("\r", "\n").replace("\\\n", "")
 
 
 def without_log(text: str) -> str:
-    """A cleaned text without log lines and panics."""
+    """Remove log lines and panics from a text that has no terminal control sequences."""
     if LOG_START.search(text):
         return _BETWEEN_ANSWERS.sub(r"\1", text)
     return text
 
 
 def _object_at(text: str, index: int) -> tuple[object, int]:
-    """The JSON value that begins at this index, and the index after it; None if there is none."""
+    """Parse the JSON value at this index, and return it and the index after it; None if it is invalid."""
     try:
         return _DECODER.raw_decode(text, index)
     except (ValueError, RecursionError):
@@ -179,11 +179,11 @@ def _failure_message(data: object) -> str:
     return json.dumps(data)
 
 
-def _without_envelope(what: str, stdout: str, stderr: str) -> HsmctlError:
+def _error_without_envelope(what: str, stdout: str, stderr: str) -> HsmctlError:
     """The error of a command that printed no JSON. The cause is its configuration, connection or arguments."""
     text = cleaned(f"{stderr}\n{stdout}")
     lines = [line.strip() for line in (without_log(text).strip() or text).splitlines() if line.strip()]
-    early_error = _EARLY.search("\n".join(lines))
+    early_error = _STARTUP_ERROR.search("\n".join(lines))
     if early_error:
         return as_error(what, early_error[1].strip().strip('"'))
     if not lines:
@@ -199,7 +199,7 @@ _logger = logging.getLogger(__name__)
 
 
 def hsms(answer: CliAnswer) -> tuple[HsmInfo, ...]:
-    """`cluster hsm-info`: the HSMs that the host is connected to."""
+    """Parse `cluster hsm-info`, which lists the HSMs that the host is connected to."""
     return tuple(
         HsmInfo(
             serial=_text(entry, "serial-number"),
@@ -207,60 +207,60 @@ def hsms(answer: CliAnswer) -> tuple[HsmInfo, ...]:
             model=_text(entry, "model"),
             firmware=".".join(filter(None, (_text(entry, f"firmware-version-{part}") for part in ("major", "minor")))),
             fips=_text(entry, "fips-state"),
-            more=_unknown_members(entry, _HSM),
+            more=_unknown_members(entry, _HSM_MEMBERS),
         )
         for entry in _entries(answer, "hsms")
     )
 
 
 def users(answer: CliAnswer) -> tuple[HsmUser, ...]:
-    """`user list`. A missing flag becomes `unknown`, which counts as a problem."""
+    """Parse `user list`. A missing flag becomes `unknown`, which counts as a problem."""
     return tuple(
         HsmUser(
-            name=_required(entry, "username", "users").lower(),
+            name=_required_text(entry, "username", "users").lower(),
             role=_text(entry, "role") or UNKNOWN,
             locked=_flag(entry.get("locked")),
             mfa=_factor_status(entry.get("mfa")),
             quorum=_factor_status(entry.get("quorum")),
             coverage=_text(entry, "cluster-coverage") or UNKNOWN,
-            more=_unknown_members(entry, _USER),
+            more=_unknown_members(entry, _USER_MEMBERS),
         )
         for entry in _entries(answer, "users")
     )
 
 
 def anchors(answer: CliAnswer) -> tuple[Anchor, ...]:
-    """`cluster mtls list-trust-anchors`."""
+    """Parse `cluster mtls list-trust-anchors`."""
     return tuple(_anchor(entry) for entry in _entries(answer, "trust_anchors"))
 
 
 def enforcement(answer: CliAnswer) -> str:
-    """`cluster mtls get-enforcement`: none, cluster, or a word of a later release."""
+    """Parse `cluster mtls get-enforcement`: `none`, `cluster`, or a level that a later release adds."""
     level = answer.members.get("mtls-enforcement-level")
     if not isinstance(level, str):
-        raise _unreadable("mtls-enforcement-level")
+        raise _unreadable_error("mtls-enforcement-level")
     return level.lower()
 
 
 def quorum_tokens(answer: CliAnswer) -> tuple[QuorumToken, ...]:
-    """`quorum token-sign list`: the open tokens, for commands and for keys."""
+    """Parse `quorum token-sign list`, which has the open tokens for admin commands and for keys."""
     return tuple(
         QuorumToken(
-            user=_required(entry, "username", "tokens").lower(),
+            user=_required_text(entry, "username", "tokens").lower(),
             service=_text(entry, "service"),
             required=_number(entry.get("approvals-required", entry.get("minimum-token-count"))),
             approvals=_number(entry.get("number-of-approvals")),
             seconds=_number(entry.get("token-timeout-seconds")),
             coverage=_text(entry, "cluster-coverage"),
             key_reference=_text(entry, "key-reference"),
-            more=_unknown_members(entry, _TOKEN),
+            more=_unknown_members(entry, _TOKEN_MEMBERS),
         )
         for entry in _entries(answer, "tokens")
     )
 
 
 def open_tokens(ask: Callable[[str], CliAnswer]) -> tuple[QuorumToken, ...] | None:
-    """The open tokens; None if the command is refused, because releases differ in who may use it."""
+    """List the open quorum tokens through `ask`; None if that fails, as releases differ in who may list them."""
     try:
         return quorum_tokens(ask("quorum token-sign list"))
     except HsmctlError as error:
@@ -269,9 +269,9 @@ def open_tokens(ask: Callable[[str], CliAnswer]) -> tuple[QuorumToken, ...] | No
 
 
 def quorum_values(answer: CliAnswer) -> dict[str, int | None]:
-    """`quorum token-sign list-quorum-values`: the approvals that each service needs; None if it is not a number."""
+    """Parse `quorum token-sign list-quorum-values` into approvals by service; None for a non-number."""
     if not answer.members:
-        raise _unreadable("quorum values")
+        raise _unreadable_error("quorum values")
     return {service: _approvals_needed(value) for service, value in answer.members.items()}
 
 
@@ -283,28 +283,28 @@ def _approvals_needed(value: object) -> int | None:
 
 
 def token_path(answer: CliAnswer) -> str:
-    """`quorum token-sign generate`: the path of the token file. The documentation has two names for the member."""
+    """Return the token file's path from `quorum token-sign generate`; AWS documents two names for it."""
     path = answer.members.get("path", answer.members.get("filepath"))
     if not isinstance(path, str) or not path:
-        raise _unreadable("path")
+        raise _unreadable_error("path")
     return path
 
 
 def signature(answer: CliAnswer) -> bytes:
-    """The result of `crypto sign`."""
+    """Return the signature in the answer of `crypto sign`."""
     try:
-        return base64.b64decode(_required(answer.members, "signature", "crypto sign"), validate=True)
+        return base64.b64decode(_required_text(answer.members, "signature", "crypto sign"), validate=True)
     except ValueError as error:
-        raise _unreadable("signature") from error
+        raise _unreadable_error("signature") from error
 
 
 def reported_key(entry: Mapping[str, Any]) -> ReportedKey:
-    """One entry of `key list`. An admin sees only reference and label."""
+    """Parse one entry of `key list`. An admin sees only the reference and the label."""
     info = _members(entry, "key-info")
     attributes = _members(entry, "attributes")
     quorum = _members(info, "key-quorum-values")
     return ReportedKey(
-        reference=_required(entry, "key-reference", "matched_keys"),
+        reference=_required_text(entry, "key-reference", "matched_keys"),
         label=_text(attributes, "label"),
         key_type=_text(attributes, "key-type"),
         object_class=_text(attributes, "class"),
@@ -317,12 +317,12 @@ def reported_key(entry: Mapping[str, Any]) -> ReportedKey:
         manage_quorum=_number(quorum.get("manage-key-quorum-value", 0)),
         use_quorum=_number(quorum.get("use-key-quorum-value")),
         token=_flag(attributes.get("token")) != "false",
-        more=_unknown_members(entry, _KEY),
+        more=_unknown_members(entry, _KEY_MEMBERS),
     )
 
 
 class KeyPages:
-    """`key list` page by page. Page tokens are offsets, so keys that are created or deleted meanwhile shift them."""
+    """Collects the pages of `key list`. Page tokens are offsets, so concurrent changes can shift the keys."""
 
     def __init__(self) -> None:
         self.entries: dict[str, Mapping[str, Any]] = {}
@@ -334,7 +334,7 @@ class KeyPages:
         """Add a page and return the token of the next one; None after the last."""
         new_keys = 0
         for entry in _entries(answer, "matched_keys"):
-            reference = _required(entry, "key-reference", "matched_keys")
+            reference = _required_text(entry, "key-reference", "matched_keys")
             if reference not in self.entries:
                 new_keys += 1
             self.entries[reference] = entry
@@ -346,11 +346,11 @@ class KeyPages:
         return None
 
 
-_HSM = ("serial-number", "vendor", "model", "firmware-version-major", "firmware-version-minor", "fips-state")
-_USER = ("username", "role", "locked", "mfa", "quorum", "cluster-coverage")
-_ANCHOR = ("certificate-reference", "certificate", "cluster-coverage")
-_KEY = ("key-reference", "key-info", "attributes")
-_TOKEN = (
+_HSM_MEMBERS = ("serial-number", "vendor", "model", "firmware-version-major", "firmware-version-minor", "fips-state")
+_USER_MEMBERS = ("username", "role", "locked", "mfa", "quorum", "cluster-coverage")
+_ANCHOR_MEMBERS = ("certificate-reference", "certificate", "cluster-coverage")
+_KEY_MEMBERS = ("key-reference", "key-info", "attributes")
+_TOKEN_MEMBERS = (
     *("username", "service", "approvals-required", "minimum-token-count", "number-of-approvals"),
     *("token-timeout-seconds", "cluster-coverage", "key-reference"),
 )
@@ -358,10 +358,10 @@ _TOKEN = (
 
 def _anchor(entry: Mapping[str, Any]) -> Anchor:
     return Anchor(
-        reference=_required(entry, "certificate-reference", "trust_anchors"),
+        reference=_required_text(entry, "certificate-reference", "trust_anchors"),
         certificate=_text(entry, "certificate"),
         coverage=_text(entry, "cluster-coverage") or UNKNOWN,
-        more=_unknown_members(entry, _ANCHOR),
+        more=_unknown_members(entry, _ANCHOR_MEMBERS),
     )
 
 
@@ -373,7 +373,7 @@ def _entries(answer: CliAnswer, name: str) -> Iterator[Mapping[str, Any]]:
     """
     entries = answer.members.get(name)
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
-        raise _unreadable(name)
+        raise _unreadable_error(name)
     return iter(entries)
 
 
@@ -391,9 +391,9 @@ def _coverages(users: object) -> dict[str, str]:
     return {_text(entry, "username") or UNKNOWN: _text(entry, "key-coverage") or UNKNOWN for entry in entries}
 
 
-def _required(entry: Mapping[str, Any], name: str, where: str) -> str:
+def _required_text(entry: Mapping[str, Any], name: str, where: str) -> str:
     if not _text(entry, name):
-        raise _unreadable(f"{name} of {where}")
+        raise _unreadable_error(f"{name} of {where}")
     return _text(entry, name)
 
 
@@ -404,7 +404,7 @@ def _text(entry: Mapping[str, Any], name: str) -> str:
 
 
 def _flag(value: object) -> str:
-    """A boolean that may be a string: true, false, inconsistent, or another word."""
+    """Normalize a boolean that may be a string to `true`, `false`, `inconsistent`, `unknown` or another word."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, str) and value:
@@ -446,5 +446,5 @@ def _unknown_members(entry: Mapping[str, Any], known_names: Collection[str]) -> 
     return {name: value for name, value in entry.items() if name not in known_names}
 
 
-def _unreadable(what: str) -> Unreachable:
+def _unreadable_error(what: str) -> Unreachable:
     return UnknownFormat("cloudhsm-cli's answer cannot be read", f"it has no readable {what}")

@@ -1,7 +1,9 @@
-"""Sends commands to cloudhsm-cli: in its interactive mode if that comes up, and else as single commands.
+"""Sends commands to cloudhsm-cli on a client host, in whichever of its two modes works there.
 
-The interactive mode has come up once it has answered a command. That is always one without a login, so the mode is
-known before any password is sent.
+`CliConsole` and `CliSession` send all their commands through a `CliChannel`. It prefers the interactive mode
+(`CliDialog`), and falls back to one process for each command (`SingleCommands`) if that mode does not answer. The first
+command never needs a login, so the mode is known before any password is sent. Some commands, such as those with MFA or
+quorum tokens, work only in an interactive session.
 """
 
 from __future__ import annotations
@@ -55,12 +57,15 @@ class CliProgram(Protocol):
         ...
 
     def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
-        """Run the program behind `LAUNCHER` with this input."""
+        """Run one command through the shell script `LAUNCHER`, which reads it from `stdin`."""
         ...
 
 
 class CliChannel:
-    """The commands of one login, or of none; not shared between threads. Nothing runs before the first command."""
+    """Runs commands with at most one user's login. It starts nothing before the first command.
+
+    It is not thread-safe.
+    """
 
     def __init__(
         self, program: CliProgram, choice: ModeChoice, clock: Clock, listener: CliListener = read.ignore_exchange
@@ -89,19 +94,20 @@ class CliChannel:
         return self._single.refusal
 
     def start(self) -> None:
-        """Start the interactive mode if the host is known to have one, so that a failure is not taken for a login's."""
+        """Start the interactive mode if it is known to work, so that its failure is not blamed on a login."""
         if self._is_closed:  # by another thread, which has stopped waiting
             raise Unreachable(f"cloudhsm-cli on {self._program.client}", "its session was closed", "try again")
         if self._dialog is None and self._choice.mode is CliMode.INTERACTIVE:
             self._dialog = self._open_dialog(self._program.start_interactive())
 
     def ask(self, line: str, replies: Mapping[str, Reply] | None = None) -> CliAnswer:
-        """Run a command and return its answer. `replies` has the answers to its questions, by a part of the question.
+        """Run a command and return its answer.
 
-        Raises:
-            NoSession: the command needs the interactive mode, and the host has none.
-            Unreachable: no answer, so the command may have been run or not.
-            HsmctlError: the command failed.
+        Raises NoSession if the command needs the interactive mode and the host has none. Raises Unreachable if there is
+        no answer, so that the command may or may not have run, and another HsmctlError if it failed.
+
+        Args:
+            replies: The replies to the command's questions, keyed by a part of the question's text.
         """
         check_line(line)
         if needs_session(line):
@@ -133,13 +139,13 @@ class CliChannel:
                 self._single.log_in(login, role, cluster_id, self._deadline())
 
     def has_session(self) -> bool:
-        """Open an interactive session with the logins so far, and return whether that is possible.
+        """Try to open an interactive session with the current logins, and return whether that worked.
 
-        What an earlier process has remembered is tested again, because one failed start must not block changes.
+        A failure that an earlier process has recorded is tested again, because one failed start must not block changes.
         """
         self.start()
-        is_open_question = self._choice.mode is CliMode.AUTO or self._choice.is_remembered
-        if self._dialog is None and is_open_question:
+        is_mode_untested = self._choice.mode is CliMode.AUTO or self._choice.is_remembered
+        if self._dialog is None and is_mode_untested:
             self._try_both_modes(_HSM_INFO)
         self.start()
         while self._dialog and self._single.logins:
@@ -168,7 +174,7 @@ class CliChannel:
             self._dialog.close()
 
     def _try_both_modes(self, line: str) -> CliAnswer:
-        """Run a command without a login in the interactive mode or else alone, and keep the mode that answers."""
+        """Run a command without login interactively, or else as a single command, and record which worked."""
         deadline = self._deadline()
         comparison = _Comparison(lambda: self._single.ask_without_login(line, deadline))
         try:
@@ -211,7 +217,7 @@ class CliChannel:
 
 
 class _Comparison:
-    """A single command that runs at most once."""
+    """A single command that runs at most once: to time the host, and as the fallback answer."""
 
     def __init__(self, ask: Callable[[], CliAnswer]) -> None:
         self._ask = ask
@@ -235,10 +241,11 @@ class _Comparison:
 
 
 class _ComparedTerminal:
-    """A terminal that tells a slow program from one that will never answer, without a fixed time limit.
+    """A terminal that tells a slow interactive mode from a hung one, without a fixed time limit.
 
-    After the head start, or at once if the program waits for the terminal, the same command is run alone. That shows
-    how long this host needs. The interactive mode, which began earlier, then gets that time once more.
+    If there is no answer within the head start, or the program queries the cursor position, the same command is run as
+    a single command. That shows how long this host needs. The interactive mode, which began earlier, then gets that
+    time once more.
     """
 
     def __init__(self, terminal: Terminal, comparison: _Comparison, clock: Clock) -> None:

@@ -1,8 +1,11 @@
-"""Runs cloudhsm-cli on client hosts and on this machine.
+"""Runs AWS's cloudhsm-cli on a client host, which may be this machine, for one cluster.
+
+A `CliConsole` runs the commands that need no login, and its `login` yields a `CliSession` for the others. Every login
+is preceded by `user list`, and passes the `LoginGate`, which keeps a refused password from being sent again.
 
 The interactive mode is preferred: every new process connects to every HSM again, and a single command has the PIN in
-its environment, which root and other processes of the same user can read. One session serves all commands without a
-login and stays open. A login takes that session over and ends it. Before every login `user list` is read.
+its environment, which root and other processes of the same user can read. One channel (the "reader") serves all
+commands without a login and stays open. A login takes it over and closes it at the end.
 
 SDK 5 addresses clusters and never a single HSM, so every answer covers the HSMs that the host is connected to. A change
 that ends in Unreachable may have happened; check before repeating it.
@@ -72,7 +75,7 @@ _NOT_LOGGED_IN = "You must be logged in"
 
 
 class CliConsoles:
-    """The client hosts of the context with cloudhsm-cli."""
+    """Opens cloudhsm-cli on the client hosts that the context, the selected settings, lists."""
 
     def __init__(
         self,
@@ -106,11 +109,13 @@ class CliConsoles:
         with self._clients.connected(host) as client, ExitStack() as stack:
             trial = current_trial()
             choice = self._choices[host] if trial.mode is None else ModeChoice(trial.mode, self._clock)
-            yield CliConsole(client, cluster_id, _Means(self._gate, self._clock, choice, trial.listener), stack, config)
+            yield CliConsole(
+                client, cluster_id, _ConsoleDependencies(self._gate, self._clock, choice, trial.listener), stack, config
+            )
 
 
 @dataclass(frozen=True, slots=True)
-class _Means:
+class _ConsoleDependencies:
     """What a console works with, whatever its configuration file is."""
 
     gate: LoginGate
@@ -121,7 +126,7 @@ class _Means:
 
 @dataclass(frozen=True, slots=True)
 class _HostProgram:
-    """cloudhsm-cli as the host's login would start it."""
+    """Starts cloudhsm-cli on one host with one configuration file; it implements `CliProgram`."""
 
     host: TerminalHost
     client: str
@@ -138,7 +143,7 @@ class _HostProgram:
         return self.host.open_terminal((*self._env, self.cli, *arguments), time.monotonic() + patience())
 
     def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
-        """Run the program behind `LAUNCHER` with this input."""
+        """Run one command through the shell script `LAUNCHER`, which reads it from `stdin`."""
         try:
             return self.host.run((*self._env, *LAUNCHER, self.cli), stdin, deadline)
         except Unreachable as error:
@@ -153,20 +158,27 @@ class _HostProgram:
 class CliConsole:
     """cloudhsm-cli on one connected host."""
 
-    def __init__(self, client: ConnectedClient, cluster_id: str, means: _Means, stack: ExitStack, config: str) -> None:
+    def __init__(
+        self,
+        client: ConnectedClient,
+        cluster_id: str,
+        dependencies: _ConsoleDependencies,
+        stack: ExitStack,
+        config: str,
+    ) -> None:
         """Prepare the console without starting anything. Sessions are closed with `stack`."""
         self._client = client
         self._client_host, self._files, entry = client
         self._has_own_file = bool(config)
         self._config = config or f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
         self._program = _HostProgram(self._client_host, entry.name, entry.cli or CLI, self._config)
-        self._usual_ca_path = f"{entry.config_folder or CLI_FOLDER}/customerCA.crt"
-        self._usual_ca = ""
+        self._default_ca_path = f"{entry.config_folder or CLI_FOLDER}/customerCA.crt"
+        self._default_ca = ""
         """Read together with the configuration, which nearly always names this file."""
         self._cluster_id = cluster_id
-        self._means = means
-        self._gate = means.gate
-        self._clock = means.clock
+        self._dependencies = dependencies
+        self._gate = dependencies.gate
+        self._clock = dependencies.clock
         self._stack = stack
         self._reader_lock = threading.Lock()
         # No cached_property: in Python 3.11 it has one lock for all instances, so hosts would wait for each other.
@@ -177,7 +189,7 @@ class CliConsole:
     @property
     def mode(self) -> CliMode:
         """Return the mode that is used; AUTO until the first command has shown it."""
-        return self._means.choice.mode
+        return self._dependencies.choice.mode
 
     def version(self, *, in_terminal: bool = True) -> str:
         """Read the release of cloudhsm-cli with its configuration, by default in a terminal. This needs no HSM.
@@ -186,7 +198,7 @@ class CliConsole:
             Conflict: the configuration or a file that it names cannot be read, or the program is missing or fails.
             Unreachable: the host gives no terminal.
         """
-        # The first entry is the one that a host of another cluster keeps when it is switched.
+        # A host that is configured for another cluster keeps its first entry when it is switched to this one.
         entry = self._configuration.of(self._cluster_id) or next(
             iter(self._configuration.clusters), ConfiguredCluster()
         )
@@ -230,9 +242,10 @@ class CliConsole:
         return read.anchors(self.ask("cluster mtls list-trust-anchors"))
 
     def quorum(self) -> tuple[Mapping[str, int | None], Sequence[QuorumToken] | None]:
-        """Return the approvals that each service needs, and the open tokens.
+        """Return the number of approvals that each service needs, and the open tokens.
 
-        No approvals are 0. None stands for a value about which HSMs disagree, and for tokens that are not listed.
+        A service without a quorum has 0, and one on which the HSMs disagree has None. The tokens are None if they
+        cannot be listed.
         """
         values = read.quorum_values(self.ask("quorum token-sign list-quorum-values"))
         return values, read.open_tokens(self.ask)
@@ -242,10 +255,10 @@ class CliConsole:
         return self._configuration
 
     def trusted_ca(self) -> str:
-        """Return the CA file that the configuration names for the cluster; empty if it cannot be read."""
+        """Return the text of the CA file that is configured for the cluster; empty if it cannot be read."""
         entry = self._configuration.of(self._cluster_id)
-        if entry and entry.ca_file == self._usual_ca_path:
-            return self._usual_ca
+        if entry and entry.ca_file == self._default_ca_path:
+            return self._default_ca
         return read_trusted_ca(self._files, self._configuration, self._cluster_id)
 
     def activate(self, password: Secret) -> None:
@@ -295,7 +308,7 @@ class CliConsole:
                 if channel.refusal or _NOT_LOGGED_IN in str(error):
                     self._record_late_refusal(login)
                 raise
-            if channel.refusal:  # the caller has done without that answer
+            if channel.refusal:  # the caller has caught the error and carried on
                 with suppress(Denied):
                     self._record_late_refusal(login)
 
@@ -306,14 +319,15 @@ class CliConsole:
 
     @contextmanager
     def without_availability_check(self) -> Iterator[CliConsole]:
-        """Open a console that lists keys which one HSM holds alone, on a temporary copy of the configuration."""
+        """Open a console on a temporary configuration that also lists keys which only one HSM has."""
         with self._with_configuration(without_availability_check) as console:
             yield console
 
     def reads_named_configuration(self) -> bool:
-        """Return whether the program follows CLOUDHSM_CONFIG_FILENAME: it then fails on a copy without a CA file.
+        """Test whether cloudhsm-cli obeys CLOUDHSM_CONFIG_FILENAME.
 
-        Call it only after a command has worked with the real file.
+        If it does, it fails on a copy of the configuration that lacks the CA file. Call this only after a command has
+        worked with the real file.
         """
         with self._with_configuration(without_ca_file) as console:
             try:
@@ -333,7 +347,7 @@ class CliConsole:
         """Open a console on a temporary copy of the configuration; `change` gets the path and text of the file."""
         with closing(HostFiles(self._client_host, self._clock)) as files, ExitStack() as stack:
             text = change(self._config, files.read(self._config))
-            console = CliConsole(self._client, self._cluster_id, self._means, stack, files.put(text))
+            console = CliConsole(self._client, self._cluster_id, self._dependencies, stack, files.put(text))
             console._has_own_file = self._has_own_file  # the copy selects its cluster as the original does
             yield console
 
@@ -351,12 +365,12 @@ class CliConsole:
         def log_in(session: CliSession, login: Login, hsm: str) -> None:
             self._log_in(session, login, hsm or self.host, everywhere=not hsm)
 
-        if self.mode is CliMode.AUTO:  # in a namespace, a failure has too many other causes
+        if self.mode is CliMode.AUTO:  # find the mode now: in isolation, a failure has too many other causes
             self.hsms()
-        return IsolatedCli(self._client, self._cluster_id, log_in, self._clock, self.mode, self._means.listener)
+        return IsolatedCli(self._client, self._cluster_id, log_in, self._clock, self.mode, self._dependencies.listener)
 
     def _check_user(self, login: Login, role: Role, factor: SigningKey | None) -> None:
-        """Refuse a login that would fail."""
+        """Refuse a login that `user list` shows would fail, before a password attempt is spent on it."""
         user = find(self.users(), login.user)
         check_may_log_in(user, role)
         if user.mfa and factor is None:
@@ -373,13 +387,14 @@ class CliConsole:
         everywhere: bool = False,
         joining: bool = False,
     ) -> None:
-        """Send the password once, unless it was refused before; a refusal is recorded with `where`.
+        """Send the password once, unless it was refused before.
 
-        With `everywhere`, a refusal by one HSM of several counts too. A session that is `joining` was started for
-        another cluster.
+        Raises PinRefused if the cluster refused it, or failed in a way that does not rule this out.
 
-        Raises:
-            PinRefused: the cluster refused it, or failed in a way that does not exclude this.
+        Args:
+            where: The host or HSM under which a refusal is recorded.
+            everywhere: Also treat a refusal by one of several HSMs as a failure.
+            joining: The session was started for another cluster, and logs in to this one as well.
         """
         joined_cluster = self._cluster_id if joining else ""
         with self._gate(Replica(name=where, cluster_id=self._cluster_id), login, self._login_deadline()):
@@ -411,7 +426,7 @@ class CliConsole:
         return self._clock.monotonic() + patience(LONG_SILENCE_SECONDS)
 
     def _take_reader(self) -> CliChannel:
-        """Return the channel without a login, which the next command then opens anew."""
+        """Hand over the channel without a login; the next command without a login opens a new one."""
         with self._reader_lock:
             channel = self._reader
             self._open_reader = None
@@ -422,7 +437,7 @@ class CliConsole:
         """Return the channel for commands without a login."""
         if self._open_reader is None:
             program = replace(self._program, cluster_option=self._cluster_option)
-            channel = CliChannel(program, self._means.choice, self._clock, self._means.listener)
+            channel = CliChannel(program, self._dependencies.choice, self._clock, self._dependencies.listener)
             self._open_reader = self._stack.enter_context(closing(channel))
         return self._open_reader
 
@@ -434,7 +449,7 @@ class CliConsole:
 
     def _read_configuration(self) -> ClientConfiguration:
         try:
-            text, self._usual_ca = self._files.read_with_optional(self._config, self._usual_ca_path)
+            text, self._default_ca = self._files.read_with_optional(self._config, self._default_ca_path)
         except Conflict:
             if not self._has_own_file:
                 check_no_sdk3(self._files, self.host, self._config.rpartition("/")[0])

@@ -1,7 +1,8 @@
-"""Which mode of cloudhsm-cli works on a client host: what its setting says, or what hsmctl has found out.
+"""Remembers which mode of cloudhsm-cli works on a client host: interactive, or single commands.
 
-A host whose interactive mode did not come up has a file in the state folder, so that later commands do not wait for it
-again. The files are a cache: one that is missing, damaged, old or cannot be written costs only that wait.
+The host's settings can fix the mode; with AUTO, `CliChannel` tries both and calls `learn`. A host whose interactive
+mode did not start gets a file in hsmctl's state folder, so that later commands do not wait for it again. The files are
+a cache: one that is missing, damaged, old or not writable costs only that wait.
 """
 
 from __future__ import annotations
@@ -40,14 +41,14 @@ class ModeChoice:
 
     @classmethod
     def of_client(cls, entry: ClientEntry, clock: Clock, state_folder: Path | None) -> ModeChoice:
-        """Return the choice for a client. Contexts that name one host and program share what is remembered."""
+        """Create the choice for a configured client. Entries with the same host and program share one file."""
         if state_folder is None:
             return cls(entry.cli_mode, clock)
         program = repr((entry.host, entry.user, entry.port, entry.exec, entry.cli))
         return cls(entry.cli_mode, clock, state_folder / _FOLDER / hashlib.sha256(program.encode()).hexdigest()[:16])
 
     def learn(self, mode: CliMode) -> None:
-        """Keep the mode that has just answered."""
+        """Record the mode that has just worked, for this process and for later ones."""
         self.mode = mode
         self.is_remembered = False
         if self._path is None:

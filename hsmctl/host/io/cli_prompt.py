@@ -1,7 +1,8 @@
-"""An interactive session of cloudhsm-cli: send a command, answer its questions, read its answer.
+"""Drives the interactive mode of cloudhsm-cli through a terminal.
 
-A secret is sent only after the question for it (user guide, CloudHSM CLI modes), and must not appear in the output. An
-unexpected question ends the session; hsmctl does not guess an answer.
+`CliChannel` uses a `CliDialog` to type a command, reply to its questions (such as "Enter password:"), and parse what is
+printed before the next prompt. A secret is sent only after the question for it (user guide, CloudHSM CLI modes), and
+must not appear in the output. An unexpected question ends the session; hsmctl does not guess a reply.
 """
 
 from __future__ import annotations
@@ -44,9 +45,9 @@ _QUESTION = re.compile(r"([^\"{}]{0,200}(?:password|file path)[^\"{}]{0,200}):[ 
 _MISSING = re.compile(r": (?:not found|No such file or directory)\s*\Z")
 """The messages of a shell if there is no such program."""
 _FORBIDDEN = re.compile(r": Permission denied\s*\Z")
-_LINE = re.compile(r'(?:[\w ./:=@+-]|"[^"\\\x00-\x1f\x7f-\x9f]*")+')
+_SAFE_COMMAND_LINE = re.compile(r'(?:[\w ./:=@+-]|"[^"\\\x00-\x1f\x7f-\x9f]*")+')
 _START = "cloudhsm-cli interactive"
-_MOST_QUESTIONS = 4
+_MAX_QUESTIONS = 4
 _MOST_BYTES = 64 * 1024 * 1024
 """The longest output of one command; 16,000 users take 4 MB."""
 _END_BYTES = 4096
@@ -78,52 +79,53 @@ class CliDialog:
         self._read(_START, self._deadline())
 
     def ask(self, line: str, replies: Mapping[str, Reply] | None = None) -> CliAnswer:
-        """Run a command and return its answer. `replies` has the answers to its questions, by a part of the question.
+        """Run a command and return its answer.
 
-        Raises:
-            Unreachable: no answer, so the command may have been run or not; or an unexpected question.
-            Denied: the terminal printed a secret.
-            HsmctlError: the command failed.
+        Raises Unreachable after an unexpected question, or if there is no answer, so that the command may or may not
+        have run. Raises Denied if the terminal printed a secret, and another HsmctlError if the command failed.
+
+        Args:
+            replies: The replies to the command's questions, keyed by a part of the question's text.
         """
         check_line(line)
-        what = command_name(line)
+        command = command_name(line)
         deadline = self._deadline()
         self._terminal.send(line.encode() + b"\n")
-        printed = self._read(what, deadline)
+        printed = self._read(command, deadline)
         questions_asked = 0
-        while question := _question(printed):
+        while question := _pending_question(printed):
             questions_asked += 1
-            if questions_asked > _MOST_QUESTIONS:
+            if questions_asked > _MAX_QUESTIONS:
                 raise Unreachable(
-                    what, f"it repeated the prompt: {question}", Command("client check", cluster=SAME_CLUSTER)
+                    command, f"it repeated the prompt: {question}", Command("client check", cluster=SAME_CLUSTER)
                 )
-            printed = self._reply(what, question, replies or {}, deadline)
+            printed = self._reply(command, question, replies or {}, deadline)
         if _ends_with_prompt(printed):
             printed = printed.removesuffix(_last_line(printed))
-        return answer(what, printed)
+        return answer(command, printed)
 
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it."""
         self._terminal.send(b"quit\n")
         self._terminal.close()
 
-    def _reply(self, what: str, question: str, replies: Mapping[str, Reply], deadline: float) -> str:
+    def _reply(self, command: str, question: str, replies: Mapping[str, Reply], deadline: float) -> str:
         """Answer a question and return the next output."""
         reply = next((reply for part, reply in replies.items() if part.casefold() in question.casefold()), None)
         if reply is None:
-            raise Unreachable(what, f"unknown question: {question}", "update hsmctl")
+            raise Unreachable(command, f"unknown question: {question}", "update hsmctl")
         text = reply.reveal() if isinstance(reply, Secret) else reply()
         self._terminal.send(text.encode() + b"\n")
         if not isinstance(reply, Secret):
-            return self._read(what, deadline)
-        printed = self._read(what, deadline, reply)
+            return self._read(command, deadline)
+        printed = self._read(command, deadline, reply)
         if text in printed:
             raise Denied(
-                what, "the terminal printed the password", "change that password, because others may have read it"
+                command, "the terminal printed the password", "change that password, because others may have read it"
             )
         return printed
 
-    def _read(self, what: str, deadline: float, *passwords: Secret) -> str:
+    def _read(self, command: str, deadline: float, *passwords: Secret) -> str:
         """Read until the prompt or a question, and give the listener the output without the `passwords`.
 
         Raises:
@@ -132,34 +134,38 @@ class CliDialog:
         printed = bytearray()
         began = self._clock.monotonic()
         try:
-            return self._read_into(printed, what, deadline)
+            return self._read_into(printed, command, deadline)
         finally:
             text = without_password(printed.decode("utf-8", "replace"), *passwords)
-            self._listener(CliExchange(what, text, self._clock.monotonic() - began, CliMode.INTERACTIVE))
+            self._listener(CliExchange(command, text, self._clock.monotonic() - began, CliMode.INTERACTIVE))
 
-    def _read_into(self, printed: bytearray, what: str, deadline: float) -> str:
-        while part := self._terminal.receive(deadline):
-            printed += part
+    def _read_into(self, printed: bytearray, command: str, deadline: float) -> str:
+        """Append output to `printed` until a prompt or question, and return it as plain text.
+
+        Raises an error that explains the cause if the program ends first.
+        """
+        while chunk := self._terminal.receive(deadline):
+            printed += chunk
             if len(printed) > _MOST_BYTES:
                 why = f"it printed more than {_MOST_BYTES // 1024**2} MB without a result"
-                raise Unreachable(what, why, "run the command on that host by hand")
-            end = _last_lines(printed)
-            if _ends_with_prompt(end) or _question(_last_line(end)) or LOG_START.search(end):
+                raise Unreachable(command, why, "run the command on that host by hand")
+            tail = _last_lines(printed)
+            if _ends_with_prompt(tail) or _pending_question(_last_line(tail)) or LOG_START.search(tail):
                 text = without_log(cleaned(printed.decode("utf-8", "replace")))
-                if _ends_with_prompt(text) or _question(text):
+                if _ends_with_prompt(text) or _pending_question(text):
                     return text
         text = cleaned(printed.decode("utf-8", "replace"))
         check_program_ran(text, self._client)
         if "Error:" in without_log(text):
-            answer(what, text)  # raises the error that the program printed
-        if what == _START and text.strip():
+            answer(command, text)  # raises the error that the program printed
+        if command == _START and text.strip():
             raise Unreachable(
                 "cloudhsm-cli did not start",
                 printable(" ".join(text.split())[-300:]),
                 Command("client check", cluster=SAME_CLUSTER),
             )
         raise Unreachable(
-            what,
+            command,
             "the connection closed before the result arrived",
             "the command may have run; check before you repeat it",
         )
@@ -170,7 +176,7 @@ class CliDialog:
 
 def check_line(line: str) -> None:
     """Raise ValueError if a line could be more than one command."""
-    if not _LINE.fullmatch(line):
+    if not _SAFE_COMMAND_LINE.fullmatch(line):
         raise ValueError("a command can contain only words, paths and options")
 
 
@@ -186,7 +192,7 @@ def check_program_ran(printed: str, client: str) -> None:
 
 
 def _last_lines(printed: bytearray) -> str:
-    """The last lines of the output. To clean all of it after each part would take time that grows with its square."""
+    """Return the end of the output as plain text; cleaning all of it after each chunk would be quadratic."""
     text = cleaned(printed[-_END_BYTES:].decode("utf-8", "replace"))
     if len(printed) > _END_BYTES and "\n" not in text:  # only the end of a long line
         return ""
@@ -203,8 +209,8 @@ def _ends_with_prompt(text: str) -> bool:
     return _PROMPT.fullmatch(line) is not None and not LOG_START.search(line)
 
 
-def _question(text: str) -> str:
-    """The question at the end of the output; empty if there is none, or an answer is already there."""
+def _pending_question(text: str) -> str:
+    """Return the question at the end of the output; empty if there is none, or the command has answered."""
     question = _QUESTION.fullmatch(_last_line(text))
     if question and not LOG_START.search(question[0]) and not any(envelopes(text)):
         return question[1].strip()

@@ -1,6 +1,9 @@
-"""The commands of a logged-in user of cloudhsm-cli (user guide, cloudhsm_cli-reference).
+"""The cloudhsm-cli commands that need a login, as Python methods (user guide, cloudhsm_cli-reference).
 
-Files that the commands read and write are in a temporary folder on the client host, readable only by this user.
+`CliConsole.login` yields a `CliSession`. Its methods build the command line, reply to the prompts and parse the answer.
+A `factor` is a user's signing key for MFA or quorum, an `approval` is a quorum token file that the approvers have
+signed, and a `reference` is cloudhsm-cli's key reference. Files that the commands read and write are in a temporary
+folder on the client host, readable only by the login's user.
 """
 
 from __future__ import annotations
@@ -43,7 +46,11 @@ class CliSession:
     """A logged-in session."""
 
     def __init__(self, channel: CliChannel, files: HostFiles, user: str, *, checks_availability: bool = False) -> None:
-        """`checks_availability` is whether the key availability check applies to this user."""
+        """Wrap a channel for one user.
+
+        Args:
+            checks_availability: Whether the SDK's key availability check, which needs two HSMs, applies to this user.
+        """
         self._channel = channel
         self._page_options = _PAGE_OPTIONS
         self._files = files
@@ -129,17 +136,25 @@ class CliSession:
         self._channel.ask(f"user change-quorum token-sign register --public-key {key} --signed-token {signed_token}")
 
     def keeps_tokens(self) -> bool:
-        """Return whether a token outlasts its command, which needs the interactive mode."""
+        """Return whether a quorum token survives the command that creates it, which needs the interactive mode."""
         return self._channel.has_session()
 
     def skip_token(self, service: str, reference: str = "") -> Approval:
-        """Return an empty approval where tokens are not kept. The command that gets it is refused, and named whole."""
+        """Return an empty approval, on a host without the interactive mode that a token needs.
+
+        The command that gets this approval is then refused, and the error lists all commands to type by hand, including
+        the one for the token.
+        """
         self._channel.skipped_lines.append(token_line(service, "FILE", reference))
         return {}
 
     def new_token(self, service: str, reference: str = "") -> Approval:
-        """Create a token to be signed, for a key with its reference. It is valid once, in this session."""
-        return _token_file(self._files.read(self._generate_token(service, reference)))
+        """Create a quorum token for approvers to sign. It can be used once, and only in this session.
+
+        Args:
+            reference: The key, for a key service.
+        """
+        return _parse_token_file(self._files.read(self._generate_token(service, reference)))
 
     def set_quorum_value(self, service: QuorumTopic, value: int, approval: Approval | None = None) -> None:
         """Set the number of approvals that a service needs; 0 and 1 switch its quorum off."""
@@ -180,10 +195,13 @@ class CliSession:
     def keys(
         self, only: Mapping[str, str] | None = None, *, verbose: bool = True
     ) -> tuple[tuple[ReportedKey, ...], int | None]:
-        """The keys that the user can see, and their number as the service reports it. No key is used.
+        """List the keys that the user can see, and return them with the total that cloudhsm-cli reports.
 
-        `only` filters by attributes, with cloudhsm-cli's names (`label`, `class`, `id` as `0x…`, `key-reference`).
-        Without `verbose` a key has only its reference and label.
+        No key is used. The total is None if it is not reported.
+
+        Args:
+            only: Filters by cloudhsm-cli's attribute names: `label`, `class`, `id` as `0x…`, `key-reference`.
+            verbose: If False, a key has only its reference and label.
         """
         pages = read.KeyPages()
         with tallied("key", SystemClock()) as tally:
@@ -195,7 +213,7 @@ class CliSession:
         return tuple(map(read.reported_key, pages.entries.values())), pages.total
 
     def count_keys(self) -> int:
-        """The number of keys that the user can see. It is read from one short page, if that reports it."""
+        """Count the keys that the user can see, from one short page if that reports the total."""
         pages = read.KeyPages()
         pages.take(self._ask_about_keys("key list --max-items 1"))
         if pages.total is None:
@@ -203,7 +221,7 @@ class CliSession:
         return pages.total
 
     def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
-        """The file by which OpenSSL's engine and provider find a private key. It does not contain the key."""
+        """Return the file by which OpenSSL's engine and provider find a private key; it holds no secret."""
         path = self._files.fresh()
         self._ask_about_keys(f"key generate-file --encoding {encoding} --path {path} {_key_option(reference)}")
         return self._files.read(path)
@@ -249,10 +267,12 @@ class CliSession:
         self._channel.ask(f"key replicate {_key_option(reference)} {_cluster_options(source, clone)}")
 
     def check_two_hsms(self, what: str) -> None:
-        """Refuse at once what the key availability check would refuse late; `what` names the command.
+        """Raise Conflict if the key availability check applies and only one HSM is connected.
 
-        Raises:
-            Conflict: the check applies, and the session has one HSM.
+        cloudhsm-cli would fail too, but only after a long wait.
+
+        Args:
+            what: The command to name in the error.
         """
         if self._checks_availability and (self._channel.connected_hsms or len(self.hsms())) < NEEDED_HSMS:
             why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"
@@ -274,10 +294,9 @@ class CliSession:
                 return line, answer
 
     def _ask_about_keys(self, line: str) -> CliAnswer:
-        """Run a command that the key availability check may hold up; refuse at once what it would refuse late.
+        """Run a command that the key availability check may delay, and explain the delay if it occurs.
 
-        Raises:
-            Conflict: the session has one HSM.
+        Raises Conflict at once if the check applies and only one HSM is connected.
         """
         if not self._checks_availability:
             return self._channel.ask(line)
@@ -301,7 +320,7 @@ class CliSession:
 
     def _sign_file(self, path: str, factor: SigningKey) -> str:
         """Sign a token file in place and return its path."""
-        self._files.write(path, json.dumps(signed_tokens(_token_file(self._files.read(path)), factor.sign)))
+        self._files.write(path, json.dumps(signed_tokens(_parse_token_file(self._files.read(path)), factor.sign)))
         return path
 
 
@@ -316,7 +335,10 @@ def _key_list_command(only: Mapping[str, str], page_option: str, *, verbose: boo
 
 
 def _may_refuse_page_size(error: HsmctlError) -> bool:
-    """Return whether a smaller page may help. The wording is unknown, so that is any message without another cause."""
+    """Return whether a smaller page may help.
+
+    The message for a page that is too large is unknown, so any message without a known cause counts.
+    """
     if known(error.why) or "logged in" in error.why:
         return False
     if isinstance(error, Unreachable):
@@ -357,7 +379,7 @@ def _signature(token: Mapping[str, Any], sign: Callable[[bytes], bytes]) -> str:
     return base64.b64encode(sign(token_digest(str(token.get("unsigned", ""))))).decode()
 
 
-def _token_file(text: str) -> Mapping[str, Any]:
+def _parse_token_file(text: str) -> Mapping[str, Any]:
     """Parse a token file.
 
     Raises:

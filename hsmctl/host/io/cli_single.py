@@ -1,7 +1,8 @@
-"""Single commands of cloudhsm-cli: each starts the program, connects and logs in anew (user guide, cloudhsm_cli-modes).
+"""Runs cloudhsm-cli in single-command mode, for client hosts whose interactive mode does not work.
 
-The program takes the PIN from its environment. A constant shell script reads it from standard input, so it is in no
-command line and in no file.
+Each command starts the program, connects and logs in anew (user guide, cloudhsm_cli-modes), so `log_in` only tests the
+credentials and keeps them. The program takes the PIN from its environment. A constant shell script reads the PIN from
+standard input, so it is in no command line and in no file.
 """
 
 from __future__ import annotations
@@ -27,17 +28,18 @@ while IFS= read -r word; do set -- "$@" "$word"; done
 exec "$@"
 """
 LAUNCHER = ("sh", "-c", _SCRIPT, "sh")
-"""Runs the program that follows it. The input has a line for each variable, an empty line, and one for each word."""
+"""The command prefix that starts cloudhsm-cli with variables and arguments from standard input. The input has one line
+for each variable, an empty line, and one line for each argument."""
 
 _LOGIN_TEST = "key list --filter attr.label=hsmctl-login-test"
-"""Admins and crypto users may run it, and it is meant to match no key."""
+"""The command that tests a login: admins and crypto users may run it, and it should match no key."""
 _NO_MATCH = "Key selection criteria matched"
 REFUSED_LOGIN = re.compile(
     r"login failed|failed to log ?in|you must be logged in|authentication (?:failed|credentials)"
     r"|(?:incorrect|invalid|wrong) (?:credentials|password)",
     re.IGNORECASE,
 )
-"""AWS does not document the message for a wrong password."""
+"""Matches the likely messages for a wrong password, which AWS does not document."""
 _DESTINATION_OPTION = "--destination-cluster-id"
 
 
@@ -132,7 +134,7 @@ class SingleCommands:
         self, line: str, cluster_option: tuple[str, ...], logins: Mapping[str, tuple[Login, Role]], deadline: float
     ) -> CliAnswer:
         """Run a command; `logins` has the credentials by the prefix of their variables."""
-        what = command_name(line)
+        command = command_name(line)
         variables = []
         for prefix, (login, role) in logins.items():
             variables.append(f"{prefix}CLOUDHSM_ROLE={role}")
@@ -143,17 +145,19 @@ class SingleCommands:
         stdout = result.stdout.decode(errors="replace")
         stderr = result.stderr.decode(errors="replace")
         passwords = [login.password for login, _ in logins.values()]
-        shown_stdout = without_password(stdout, *passwords)
-        shown_stderr = without_password(stderr, *passwords)
-        self._listener(CliExchange(what, shown_stdout + shown_stderr, self._clock.monotonic() - began, CliMode.SINGLE))
-        with suppress(HsmctlError):  # a label may contain the password, so only an error is read without it
-            return answer(what, stdout, stderr)
-        check_program_ran(shown_stdout + shown_stderr, self._client)
+        masked_stdout = without_password(stdout, *passwords)
+        masked_stderr = without_password(stderr, *passwords)
+        self._listener(
+            CliExchange(command, masked_stdout + masked_stderr, self._clock.monotonic() - began, CliMode.SINGLE)
+        )
+        with suppress(HsmctlError):  # a key label may contain the password, so only errors are masked
+            return answer(command, stdout, stderr)
+        check_program_ran(masked_stdout + masked_stderr, self._client)
         try:
-            return answer(what, shown_stdout, shown_stderr)
+            return answer(command, masked_stdout, masked_stderr)
         except HsmctlError as error:
             if logins and REFUSED_LOGIN.search(error.why):
-                raise _RefusedLogin(what, error.why, error.hint) from error
+                raise _RefusedLogin(command, error.why, error.hint) from error
             raise
 
 

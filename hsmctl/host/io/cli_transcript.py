@@ -1,4 +1,8 @@
-"""What cloudhsm-cli has printed during a trial, summed up by command."""
+"""Records what cloudhsm-cli prints, by command, to find where it differs from what hsmctl expects.
+
+A caller such as `doctor` passes a `CliTranscript` as the listener of `cli_trial`, and reads `surprises` afterwards. A
+successful answer is kept only as its shape: its JSON members and their types.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,8 @@ from hsmctl.token.rules.key_availability import KeyUnavailable
 START = "cloudhsm-cli interactive"
 _LAST_SEQUENCES = 12
 _MAY_FAIL = (START, "login", "quorum token-sign list")
-"""Single commands replace the first, a password can be wrong, and releases differ in who may list the tokens."""
+"""The commands whose failure is not a surprise. Single commands can replace the interactive mode, a password can be
+wrong, and releases differ in who may list tokens."""
 _CAUSES_ELSEWHERE = (Unreachable, UsageError, KeyUnavailable)
 """The errors of known messages that are about the network, the configuration or the cluster, not about the command."""
 
@@ -28,11 +33,11 @@ class CommandRecord:
     runs: int = 0
     slowest_seconds: float = 0.0
     shape: Shape = field(default_factory=Shape)
-    """That of the successful answers; empty if there was none."""
+    """The JSON members and types of the successful answers; empty if there was none."""
     other_output: list[str] = field(default_factory=list)
     """Each different text that it printed instead of a successful answer: errors, prompts and questions."""
     control_sequences: list[str] = field(default_factory=list)
-    """The last ones that it sent to the terminal."""
+    """The latest terminal control sequences that the command printed."""
 
     @property
     def is_refused(self) -> bool:
@@ -74,7 +79,11 @@ class CliTranscript:
         return command in self.records and bool(self.records[command].shape.types)
 
     def surprises(self, commands: Collection[str] | None = None) -> list[str]:
-        """Return a sentence, without names, for each refusal or unexpected member; by default of all commands."""
+        """Describe each refused command and each unexpected JSON member, without names of users or keys.
+
+        Args:
+            commands: The commands to report on; None means all.
+        """
         with self._lock:
             records = dict(self.records)
         sentences = []

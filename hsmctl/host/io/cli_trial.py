@@ -1,4 +1,8 @@
-"""Lets `doctor` and `config setup` watch cloudhsm-cli, whichever service starts it."""
+"""Lets `doctor` and `config setup` watch cloudhsm-cli and force its mode, whichever service starts it.
+
+Inside `with cli_trial(...)`, every console that is opened uses the given mode and passes its output to the listener.
+The values travel in a context variable, so the services in between need no extra parameters.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +17,10 @@ from hsmctl.host.io.cli_answers import CliListener, ignore_exchange
 
 @dataclass(frozen=True, slots=True)
 class CliTrial:
-    """How the consoles of a piece of work differ from ordinary ones."""
+    """The overrides for the consoles that are opened during a trial."""
 
     mode: CliMode | None = None
-    """Replaces what is set or remembered for a host, and is not remembered itself. AUTO tries both modes anew."""
+    """Overrides the host's configured or remembered mode, and is not stored. AUTO tries both modes anew."""
     listener: CliListener = ignore_exchange
     """Gets everything that the program prints, without passwords."""
 
@@ -25,15 +29,15 @@ _CURRENT: ContextVar[CliTrial] = ContextVar("cli_trial")
 
 
 def current_trial() -> CliTrial:
-    """Return the trial of the running work; outside one it changes nothing."""
+    """Return the active trial; outside `cli_trial`, one that overrides nothing."""
     return _CURRENT.get(CliTrial())
 
 
 @contextmanager
 def cli_trial(mode: CliMode | None = None, listener: CliListener = ignore_exchange) -> Iterator[None]:
     """Apply a `CliTrial` to the consoles that are opened in this context, also by the threads that it starts."""
-    before = _CURRENT.set(CliTrial(mode, listener))
+    reset_token = _CURRENT.set(CliTrial(mode, listener))
     try:
         yield
     finally:
-        _CURRENT.reset(before)
+        _CURRENT.reset(reset_token)

@@ -1,4 +1,8 @@
-"""Reads the answer of `cloudhsm-cli --version`."""
+"""Extracts the release number, such as `5.17.2`, from the output of `cloudhsm-cli --version`.
+
+`CliConsole.version` runs the command on a client host, with or without a terminal. `client` is the name of that host,
+for the hint in an error.
+"""
 
 from __future__ import annotations
 
@@ -12,19 +16,17 @@ from hsmctl.host.io.terminal import Terminal
 
 _VERSION = re.compile(r"^(?:[\w -]*cloudhsm[\w -]* )?v?(\d+\.\d+\.\d+\S*)(?: .*)?$", re.MULTILINE | re.IGNORECASE)
 """A line such as `cloudhsm-cli 5.17.2`; a login script can print lines of its own around it."""
-_MOST_BYTES = 64 * 1024
+_MAX_OUTPUT_BYTES = 64 * 1024
 
 
 def read_version(terminal: Terminal, deadline: float, client: str = NAME) -> str:
-    """The release that the program in a terminal prints.
+    """Read a terminal until the program ends, and return the release that it printed.
 
-    Raises:
-        Conflict: it ended without printing one.
-        Unreachable: it printed nothing in time.
+    Raises Conflict if it printed none, and Unreachable if it printed nothing in time.
     """
     printed = b""
-    while len(printed) < _MOST_BYTES and (part := terminal.receive(deadline)):
-        printed += part
+    while len(printed) < _MAX_OUTPUT_BYTES and (chunk := terminal.receive(deadline)):
+        printed += chunk
     return parse_version(printed, client)
 
 

@@ -1,4 +1,9 @@
-"""Client hosts: this machine, and the hosts of the context over SSH or behind a command."""
+"""Connects to a client host by its name in the context, which is the selected set of hsmctl's settings.
+
+The result is a `LocalHost` for this machine, an `SshHost` for hsmctl's built-in SSH client, or an `ExecHost` for a host
+behind a command such as `kubectl exec`. If the built-in client cannot log in, the system's OpenSSH is tried as such a
+command. Most callers lease one shared connection for each host.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,12 @@ from hsmctl.host.io.terminal import LocalTerminal
 from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, closed
 
 _CHUNK = 64 * 1024
-_BEFORE_PROFILE = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_DEFAULT_PROFILE")
+_VARIABLES_OVERRIDING_PROFILE = (
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_DEFAULT_PROFILE",
+)
 """The variables that the AWS CLI may prefer to AWS_PROFILE."""
 
 
@@ -102,14 +112,17 @@ class HostConnections:
             with awaited(f"the connection to {name}"):
                 if name in self._commands:
                     return ExecHost(name, self._commands[name], give_up_at)
-                return self._over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
+                return self._connect_over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
         except Unreachable as error:
             if time.monotonic() >= give_up_at and "--timeout" not in error.hint:
                 error.hint += f"; or {more_time()}"
             raise
 
-    def _over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
-        """Give a ProxyCommand the context's account and region, then the user's own: the host may be elsewhere."""
+    def _connect_over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
+        """Connect with the context's AWS profile and region for a ProxyCommand, then with the user's own.
+
+        The second attempt is for a host in another account or region.
+        """
         try:
             return self._log_in(self._context_routes, name, deadline, extendable=extendable)
         except (ProxyFailed, NeedsOpenSsh):
@@ -119,7 +132,10 @@ class HostConnections:
             raise
 
     def _log_in(self, routes: SshRoutes, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
-        """Log in, or else let OpenSSH try, which has more ways to. A host key that is not trusted stays so."""
+        """Log in with the built-in client, or else with OpenSSH, which supports more methods.
+
+        An untrusted host key is an error, and is not retried with OpenSSH.
+        """
         address = self._addresses[name]
         open_ssh = (*routes.env_command, *ssh_without_prompt(address, self._ssh_config))
         try:
@@ -140,7 +156,7 @@ def _aws_env_command(profile: str | None, region: str | None) -> tuple[str, ...]
     """Return the `env` command that points the AWS CLI at a profile and a region; empty without both."""
     words = []
     if profile:
-        for variable in _BEFORE_PROFILE:
+        for variable in _VARIABLES_OVERRIDING_PROFILE:
             words += ["-u", variable]
         words.append(f"AWS_PROFILE={profile}")
     if region:

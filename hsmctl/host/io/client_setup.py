@@ -1,9 +1,9 @@
-"""Reads and configures Client SDK 5 on client hosts.
+"""Reads and changes the installation of Client SDK 5 on client hosts, for `client check` and its fixes.
 
-One constant command reads every component's configuration file (user guide, pkcs11-library-install and
-configure-sdk-5). The configure tools change configurations. They accept no addresses for a file with several
-clusters, so hsmctl replaces the servers of one entry in such a file itself. It also changes an entry's cluster id
-itself.
+A component is one part of the SDK with its own configuration file, such as cloudhsm-cli or the PKCS#11 library (user
+guide, pkcs11-library-install and configure-sdk-5). All shell scripts here are constant and get their values on standard
+input. Changes go through AWS's configure tools where possible. Those accept no addresses for a file with several
+clusters, so hsmctl edits the servers of such an entry itself, and also an entry's cluster id.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from hsmctl.host.rules.wheels import HostPython
 from hsmctl.token.io.remote_agent import describe_python
 
 _WHEEL_SECONDS = 300.0
-"""For sending 2 MB; Session Manager can be slow."""
-_LOOK = (
+"""The time allowed for sending 2 MB of Python wheels; Session Manager can be slow."""
+_INSPECT_SCRIPT = (
     "sh",
     "-c",
     """IFS= read -r etc; IFS= read -r cli; IFS= read -r sudo; echo "time $(date -u +%s)"
@@ -54,7 +54,8 @@ done
 case "$installed" in *cli*) ;; *) v=$("$cli" --version 2>/dev/null) && echo "version cli ${v##* }" ;; esac
 exit 0""",
 )
-"""Prints the lines `time SECONDS`, `file MODE BASE64 PATH`, `locked WHY` and `version COMPONENT VERSION`."""
+"""Prints the lines `time SECONDS`, `file MODE BASE64 PATH`, `locked WHY` and `version COMPONENT VERSION`. `locked`
+appears if the login cannot change the configuration."""
 _LOCATE = (
     "sh",
     "-c",
@@ -68,8 +69,8 @@ printf 'cli %s\\netc %s\\n' "$cli" "$etc"
 """Prints the lines `cli PATH` and `etc FOLDER`; what is not found is empty."""
 _CONFIGURE = ("sh", "-c", 'set -f; umask 022; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
 _PROTECT = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
-_FIND = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path" && test -r "$path"')
-_KEY = (
+_CHECK_READABLE = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path" && test -r "$path"')
+_CHECK_KEY = (
     "sh",
     "-c",
     'IFS= read -r path; IFS= read -r cert; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path" || exit 1; '
@@ -77,7 +78,7 @@ _KEY = (
     'test "$own" = "$certified" || exit 4',
 )
 _KEY_PROBLEMS = {3: "it is missing, or this user cannot read it", 4: "it is not the key of the certificate"}
-"""By the exit status of `_KEY`. A host without openssl does not compare the key with the certificate."""
+"""Messages by the exit status of `_CHECK_KEY`. Without openssl, the key is not compared with its certificate."""
 _OPTIONS = frozenset(
     {"-a", "--client-cert-hsm-tls-file", "--client-key-hsm-tls-file", "--default-retry-mode"}
     | {"--cluster-id", "--region", "--hsm-ca-cert"}
@@ -97,7 +98,7 @@ _REWRITE = (
 cp -p -- "$path" "$new" && cat > "$new" && tail -n 1 -- "$new" | grep -qx '}' && mv -- "$new" "$path" && exit
 rm -f -- "$new"; exit 1""",
 )
-"""Replaces a JSON file at once and keeps its owner and mode; a text that was cut off is not used."""
+"""Replaces a JSON file atomically and keeps its owner and mode. Truncated input is rejected."""
 
 
 class HostClients:
@@ -113,11 +114,11 @@ class HostClients:
         return self._clients.names()
 
     def look(self, host: str) -> ClientState:
-        """Read the client installation of the host. No HSM is asked."""
+        """Read the host's SDK components, their configurations and CA files, without contacting an HSM."""
         with self._clients.connected(host) as (_, files, entry):
             folder = entry.config_folder or CLI_FOLDER
             sudo = "sudo" if entry.sudo else ""
-            run = files.run(_LOOK, f"{folder}\n{entry.cli or CLI}\n{sudo}\n".encode())
+            run = files.run(_INSPECT_SCRIPT, f"{folder}\n{entry.cli or CLI}\n{sudo}\n".encode())
             if run.status:
                 fix = "check that the host has a POSIX sh and coreutils"
                 raise Unreachable(host, printable(run.stderr.decode(errors="replace").strip()), fix)
@@ -130,7 +131,7 @@ class HostClients:
                     f"no configuration in {folder}",
                     "install cloudhsm-cli there (hsmctl help client-hosts), or check config_folder of this client",
                 )
-            locked = _value(lines, "locked")
+            locked = _keyword_value(lines, "locked")
             missing, unreadable = _faulty_files(files, _certificate_files(components))
             return ClientState(
                 host=host,
@@ -144,10 +145,12 @@ class HostClients:
             )
 
     def python(self, host: str, libraries: Sequence[str], wheels: Sequence[bytes] = ()) -> HostPython:
-        """Return the Python for key operations on a host, after these wheels were unpacked for it.
+        """Describe the host's Python for key operations, after unpacking these wheels for it.
 
-        Raises:
-            NoPython: the host has none that is new enough.
+        Raises NoPython if the host has no Python that is new enough.
+
+        Args:
+            libraries: The paths of the PKCS#11 libraries to look for.
         """
         if host == LOCAL:
             return _own_python(libraries)
@@ -157,7 +160,11 @@ class HostClients:
         return HostPython(**{**answer, "problem": printable(answer["problem"])})
 
     def locate(self, host: str, cli: str = "") -> tuple[str, str]:
-        """Find cloudhsm-cli, first at this path, and the folder of its configuration; empty if there is none."""
+        """Return the path of cloudhsm-cli and its configuration folder, each empty if not found.
+
+        Args:
+            cli: A path to try first.
+        """
         with self._clients.connected(host) as (_, files, _):
             run = files.run(_LOCATE, f"{cli}\n{CLI}\n{CLI_FOLDER}\n".encode())
         paths = dict(line.partition(" ")[::2] for line in run.stdout.decode(errors="replace").splitlines())
@@ -183,15 +190,17 @@ class HostClients:
             tool = PurePosixPath(entry.cli or CLI).parent / f"configure-{component}"
             run = files.run(_as_root(entry, _CONFIGURE), f"{tool}\n{' '.join(options)}\n".encode())
             if run.status:
-                raise _refusal(entry, str(tool), run.stderr.decode(errors="replace"))
+                raise _command_error(entry, str(tool), run.stderr.decode(errors="replace"))
 
     def edit_addresses(
         self, host: str, path: str, cluster_id: str, addresses: Sequence[str], old_id: str | None = None
     ) -> None:
-        """Replace the servers of one cluster in a configuration, and keep all else. It takes over an entry of `old_id`.
+        """Replace the HSM addresses of one cluster in a configuration file, and keep everything else.
 
-        Raises:
-            Conflict: the file is no configuration, or has no entry with this id.
+        Raises Conflict if the file is not a configuration, or has no entry for the cluster.
+
+        Args:
+            old_id: If the file lacks `cluster_id`, the entry with this id is converted to it.
         """
         with self._clients.connected(host) as (_, files, entry):
             text = files.read(path)
@@ -206,7 +215,7 @@ class HostClients:
             edited = _with_addresses(text, entry_id, cluster_id, addresses)
             run = files.run(_as_root(entry, _REWRITE), f"{path}\n{edited}\n".encode())
             if run.status:
-                raise _refusal(entry, path, run.stderr.decode(errors="replace"))
+                raise _command_error(entry, path, run.stderr.decode(errors="replace"))
 
     def check_key(self, host: str, path: str, certificate_path: str) -> None:
         """Check that a private key on the host is readable, has no passphrase and fits a certificate. It is not copied.
@@ -216,7 +225,7 @@ class HostClients:
                 (user guide, getting-started-setup-mtls).
         """
         with self._clients.connected(host) as (_, files, entry):
-            status = files.run(_as_root(entry, _KEY), f"{path}\n{certificate_path}\n".encode()).status
+            status = files.run(_as_root(entry, _CHECK_KEY), f"{path}\n{certificate_path}\n".encode()).status
         if status:
             why = _KEY_PROBLEMS.get(status, "it has a passphrase")
             raise Conflict(
@@ -230,14 +239,14 @@ class HostClients:
         with self._clients.connected(host) as (_, files, entry):
             run = files.run(_as_root(entry, _PROTECT), f"{path}\n".encode())
         if run.status:
-            raise _refusal(entry, path, run.stderr.decode(errors="replace"))
+            raise _command_error(entry, path, run.stderr.decode(errors="replace"))
 
     def install_ca(self, host: str, path: str, certificate: str) -> None:
         """Write a CA certificate, in PEM, to the path that the configurations name, readable by all users."""
         with self._clients.connected(host) as (_, files, entry):
             run = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
             if run.status:
-                raise _refusal(entry, path, run.stderr.decode(errors="replace"))
+                raise _command_error(entry, path, run.stderr.decode(errors="replace"))
 
 
 def _own_python(libraries: Sequence[str]) -> HostPython:
@@ -250,7 +259,7 @@ def _own_python(libraries: Sequence[str]) -> HostPython:
 
 
 def _with_addresses(text: str, entry_id: str, cluster_id: str, addresses: Sequence[str]) -> str:
-    """Put this id and these servers into an entry of a configuration; they keep the first server's other members."""
+    """Give the entry `entry_id` this cluster id and these servers, which copy its first server's settings."""
     document = json_document(text)
     for entry in document["clusters"]:
         cluster = entry["cluster"]
@@ -268,7 +277,7 @@ def _as_root(entry: ClientEntry, command: tuple[str, ...]) -> tuple[str, ...]:
     return command
 
 
-def _value(lines: Sequence[Sequence[str]], keyword: str) -> str:
+def _keyword_value(lines: Sequence[Sequence[str]], keyword: str) -> str:
     """Return the rest of the line with this keyword; empty if there is none."""
     for line in lines:
         if line[0] == keyword:
@@ -299,6 +308,7 @@ def _components(lines: Sequence[Sequence[str]], folder: str) -> Iterator[Compone
 
 
 def _with_configuration(component: Component, encoded: str) -> Component:
+    """Add the parsed base64 configuration to a component, or the reason why it cannot be read."""
     try:
         text = base64.b64decode(encoded, validate=True).decode(errors="replace")
         return replace(component, configuration=parse_configuration(component.path, text))
@@ -325,8 +335,11 @@ def _certificate_files(components: Sequence[Component]) -> set[str]:
 
 
 def _faulty_files(files: HostFiles, paths: Iterable[str]) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the files that are missing, and those that the login cannot read. One in a closed folder may exist."""
-    runs = {path: files.run(_FIND, f"{path}\n".encode()) for path in paths}
+    """Return the files that are missing, and those that the login cannot read.
+
+    A file in an inaccessible folder counts as unreadable, because it may exist.
+    """
+    runs = {path: files.run(_CHECK_READABLE, f"{path}\n".encode()) for path in paths}
     missing = frozenset(path for path, run in runs.items() if b"No such file" in run.stderr)
     return missing, frozenset(path for path, run in runs.items() if run.status) - missing
 
@@ -345,7 +358,8 @@ def _host_time(lines: Sequence[Sequence[str]]) -> datetime:
     return datetime.fromtimestamp(seconds, UTC)
 
 
-def _refusal(entry: ClientEntry, what: str, stderr: str) -> HsmctlError:
+def _command_error(entry: ClientEntry, what: str, stderr: str) -> HsmctlError:
+    """Turn the standard error of a failed change into an error with a hint; `what` is the tool or file."""
     host = entry.name
     reason = " ".join(stderr.split())[:300] or "it failed without an error message"
     if stderr.startswith("sudo:"):

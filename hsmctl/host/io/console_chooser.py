@@ -1,4 +1,9 @@
-"""Opens cloudhsm-cli on a client host that serves the cluster. Every reader of users, keys and policies starts here."""
+"""Opens cloudhsm-cli on a suitable client host. All code that reads users, keys or policies starts here.
+
+A host is suitable if it serves the cluster (its SDK is configured for it), trusts the cluster's CA and reaches its
+HSMs. The candidates come from the context, which is the selected set of hsmctl's settings, and `HostChoice` tries them
+in order. The result is a `CliConsole`.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +34,8 @@ class _SharedConsole:
 
 
 _SHARED: ContextVar[Mapping[str, _SharedConsole]] = ContextVar("shared_consoles")
-"""By cluster id. Threads that the work starts inherit it; other work, as in the terminal UI, does not."""
+"""The shared consoles, by cluster id. Threads that are started inside `shared` inherit them; unrelated work, as in the
+terminal UI, does not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,22 +46,22 @@ class ConsoleChooser:
     account: Account
     choice: HostChoice
     host_names: Callable[[str], Sequence[str]]
-    """The hosts that the context gives a cluster, by its id."""
+    """Returns the names of the hosts that the context lists for a cluster id."""
 
     @contextmanager
     def open(
         self, cluster_id: str, host: str | None = None, config: str = "", skipped: list[SkippedHost] | None = None
     ) -> Iterator[CliConsole]:
-        """Open cloudhsm-cli on this host, or on the first host of the context that serves and reaches the cluster.
+        """Open cloudhsm-cli on this host, or on the first one that serves and reaches the cluster.
 
-        `config` is a file on the host that replaces its configuration. An empty `cluster_id`, that of a token which
-        names no cluster, means the only cluster. The hosts that were tried in vain are added to `skipped`.
+        Raises NotServed if the hosts that answered are not configured for the cluster, and Conflict if there is no
+        client host or no cloudhsm-cli. Raises Unreachable if no host answered or reached the HSMs, or the host trusts
+        another CA. Raises Denied if a host key or SSH login was refused and no other host serves the cluster.
 
-        Raises:
-            NotServed: the hosts that answered are not configured for the cluster.
-            Conflict: the context has no client host, or the host has no cloudhsm-cli.
-            Unreachable: no host answered or reached the HSMs, or it trusts another CA.
-            Denied: a host key or an SSH login was refused, and no other host serves the cluster.
+        Args:
+            cluster_id: Empty, as for a token that names no cluster, means the account's only cluster.
+            config: A file on the host that replaces its configuration.
+            skipped: If given, the hosts that failed are added to it.
         """
         shared = _SHARED.get({}).get(cluster_id)
         if shared is None or host or config or skipped is not None:
@@ -70,10 +76,10 @@ class ConsoleChooser:
     @contextmanager
     def shared(self, cluster_id: str) -> Iterator[None]:
         """Let the reads in this context use one console, which saves the seconds that cloudhsm-cli needs to start."""
-        outer = _SHARED.get({})
+        outer_consoles = _SHARED.get({})
         with ExitStack() as resources:
-            before = _SHARED.set({cluster_id: _SharedConsole(resources), **outer})
-            resources.callback(_SHARED.reset, before)
+            reset_token = _SHARED.set({cluster_id: _SharedConsole(resources), **outer_consoles})
+            resources.callback(_SHARED.reset, reset_token)
             yield
 
     @contextmanager
@@ -99,7 +105,7 @@ class ConsoleChooser:
             return partial(connect, console)
 
         def connect(console: CliConsole) -> CliConsole:
-            if len(names) > 1:  # without a choice, the first command shows it
+            if len(names) > 1:  # test that the HSMs answer; a single host needs no test
                 console.users()
             return console
 
@@ -110,12 +116,12 @@ class ConsoleChooser:
             yield self.choice.start(search, stack, skipped)
 
     def speaker(self, cluster_id: str) -> str:
-        """Name the host that `open` chooses; raises its errors."""
+        """Return the name of the host that `open` chooses, or raise the error of `open`."""
         with self.open(cluster_id) as console:
             return console.host
 
     def serving_host(self, cluster_id: str) -> str:
-        """Name a host as `speaker` does, for work that must go on if no host reaches the cluster's HSMs."""
+        """Return the host that `open` chooses, or else one that serves the cluster but cannot reach its HSMs."""
         try:
             return self.speaker(cluster_id)
         except Unreachable:

@@ -1,4 +1,8 @@
-"""The clients of a context on which commands can run, and the connections to them."""
+"""Connects to the configured client hosts on which hsmctl can run commands.
+
+The context, which is the selected set of hsmctl's settings, has a `ClientEntry` for each client. `CliConsoles` and
+`HostClients` use `ContextClients` to get a client's shared connection together with access to its files.
+"""
 
 from __future__ import annotations
 
@@ -46,11 +50,7 @@ class ContextClients:
 
     @contextmanager
     def connected(self, name: str) -> Iterator[ConnectedClient]:
-        """Connect to a client for as long as the context lasts.
-
-        Raises:
-            Conflict: no client has this name.
-        """
+        """Connect to a client for the duration of the `with` block. Raises Conflict for an unknown name."""
         if name not in self._entries:
             raise unknown_client(name, self._entries)
         with (

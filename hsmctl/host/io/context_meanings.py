@@ -1,4 +1,9 @@
-"""What the names of a context mean: where its client hosts, tokens and files are. Operations store these texts."""
+"""Describes what the names in a context stand for: where its client hosts, tokens and files are.
+
+A context is the selected set of hsmctl's settings. An operation (a plan that was started) stores these descriptions, so
+that a later resume can notice that a name now points somewhere else. Values that could be secret are left out or
+reduced to a short digest.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +20,14 @@ from hsmctl.host.rules.probe import LOCAL
 
 @dataclass(frozen=True, slots=True)
 class ContextMeanings:
-    """The meanings of one context's names; empty for a name that it does not have."""
+    """Describes the names of one context. A name that the context lacks gets an empty description."""
 
     context: Context
     context_of: Callable[[str], Context] | None = None
-    """The context as it applies to a cluster; None if it is the same for all."""
+    """Returns the context with one cluster's own settings applied; None if all clusters share them."""
 
     def client(self, name: str) -> str:
-        """The folder of a client's configuration, if it is not the default, and its host."""
+        """Describe a client by its host, and by its configuration folder if that is not the default."""
         entry = next((client for client in self.context.clients if client.name == name), None)
         if entry is None:
             return ""
@@ -32,14 +37,14 @@ class ContextMeanings:
         return self._host(name)
 
     def token(self, name: str) -> str:
-        """The token's library, what selects the token, and its host."""
+        """Describe a PKCS#11 token by its library, the settings that select it, and its host."""
         tokens = self.context.tokens
         by_label = {token.label: token for token in tokens}
         by_name = {token.name: token for token in tokens}
         entry = by_name.get(name) or by_label.get(name)
         if entry is None:
             return ""
-        # Even the digest of another value could give a PIN away.
+        # Only paths are used: even the digest of another variable could reveal a PIN.
         paths = sorted(f"{key}={value}" for key, value in entry.environment.items() if value.startswith("/"))
         slot = "" if entry.slot is None else str(entry.slot)
         environment = _short_digest(paths) if paths else ""
@@ -54,7 +59,11 @@ class ContextMeanings:
         return f"{entry.module}{words} on {self._host(entry.host or LOCAL)}"
 
     def setting(self, key: str, cluster: str) -> str:
-        """The value of a default that `Uses.settings` lists, for the cluster of this id or name."""
+        """Describe a setting that a plan relies on, for the cluster with this id or name.
+
+        Args:
+            key: `first client`, `customer_ca`, `hardware_roots` or `user`, as listed in `Uses.settings`.
+        """
         context = self.context_of(cluster) if self.context_of else self.context
         if key == "first client":
             host_names = (client.name for client in context.clients if client.remote or client.name == LOCAL)
@@ -67,7 +76,7 @@ class ContextMeanings:
         return " and ".join(str(value) for value in values[key] if value)
 
     def _host(self, name: str) -> str:
-        """Host name and port as SSH's configuration gives them, because an alias can be changed there."""
+        """Describe a host. An SSH alias is resolved to host name and port, because its target can change."""
         entry = next((client for client in self.context.clients if client.name == name and client.remote), None)
         if name == LOCAL:
             return THIS_MACHINE

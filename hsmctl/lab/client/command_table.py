@@ -1,6 +1,8 @@
-"""The commands of cloudhsm-cli and their options, as a table.
+"""Declares the commands and options that the lab's emulated cloudhsm-cli accepts.
 
-Names are those of the user guide (cloudhsm_cli-reference and its pages).
+`command_parser.py` parses command lines and prints help from `COMMANDS`, and `cloudhsm_cli.py` maps each command to its
+handler. The names are those of the user guide (cloudhsm_cli-reference and its pages). The private constants are
+options, or groups of options, that several commands share.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ class Option(NamedTuple):
 
     @property
     def shown(self) -> str:
-        """The option in a usage line."""
+        """The option as it is written in a usage line."""
         if self.takes is Takes.WORD:
             return self.name
         if self.takes is Takes.NOTHING:
@@ -44,14 +46,16 @@ class Command:
     """One command."""
 
     path: tuple[str, ...]
+    """The words that name the command, such as `("user", "list")`."""
     about: str
+    """The one-line description in the help."""
     options: tuple[Option, ...] = ()
 
     @property
     def usage(self) -> str:
         """The usage line."""
-        needed = " ".join(option.shown for option in self.options if option.required)
-        return f"Usage: {' '.join(self.path)} [OPTIONS] {needed}".rstrip()
+        required_options = " ".join(option.shown for option in self.options if option.required)
+        return f"Usage: {' '.join(self.path)} [OPTIONS] {required_options}".rstrip()
 
     @property
     def help(self) -> str:
@@ -61,7 +65,7 @@ class Command:
 
 
 def needed(name: str, *choices: str) -> Option:
-    """A required option."""
+    """Declare a required option, optionally limited to these choices."""
     return Option(name, required=True, choices=choices)
 
 
@@ -78,7 +82,7 @@ _USER = (needed("username"), needed("role", *_ROLES))
 _PASSWORD = Option("password")
 _APPROVAL = Option("approval")
 _FILTER = Option("filter", Takes.MANY)
-_BETWEEN = (needed("source-cluster-id"), needed("destination-cluster-id"))
+_SOURCE_AND_DESTINATION = (needed("source-cluster-id"), needed("destination-cluster-id"))
 
 
 def _command(path: str, about: str, *options: Option) -> Command:
@@ -140,7 +144,9 @@ _USER_COMMANDS = (
         needed("public-key"),
         needed("signed-token"),
     ),
-    _command("user replicate", "Replicate a user from a source to a destination cluster", *_USER, *_BETWEEN),
+    _command(
+        "user replicate", "Replicate a user from a source to a destination cluster", *_USER, *_SOURCE_AND_DESTINATION
+    ),
 )
 _QUORUM_COMMANDS = (
     _command(
@@ -185,8 +191,8 @@ _SECRET = (
     _SHARED,
     *_QUORUM,
 )
-_ONE_KEY = Option("filter", Takes.MANY, required=True)
-_SHARE = (_ONE_KEY, needed("username"), needed("role", "crypto-user"), _APPROVAL)
+_REQUIRED_FILTER = Option("filter", Takes.MANY, required=True)
+_SHARE = (_REQUIRED_FILTER, needed("username"), needed("role", "crypto-user"), _APPROVAL)
 _KEY_COMMANDS = (
     _command(
         "key list",
@@ -215,13 +221,24 @@ _KEY_COMMANDS = (
         Option("attributes", Takes.MANY),
     ),
     _command(
-        "key generate-file", "Generate a key file from a key in the HSM", needed("encoding"), needed("path"), _ONE_KEY
+        "key generate-file",
+        "Generate a key file from a key in the HSM",
+        needed("encoding"),
+        needed("path"),
+        _REQUIRED_FILTER,
     ),
-    _command("key delete", "Delete a key from the HSM cluster", _ONE_KEY),
-    _command("key set-attribute", "Set key attribute of a key", _ONE_KEY, needed("name"), needed("value"), _APPROVAL),
+    _command("key delete", "Delete a key from the HSM cluster", _REQUIRED_FILTER),
+    _command(
+        "key set-attribute", "Set key attribute of a key", _REQUIRED_FILTER, needed("name"), needed("value"), _APPROVAL
+    ),
     _command("key share", "Share a key in the HSM cluster with another user", *_SHARE),
     _command("key unshare", "Unshare a key in the HSM cluster with another user", *_SHARE),
-    _command("key replicate", "Replicate a key from a source to a destination cluster", _ONE_KEY, *_BETWEEN),
+    _command(
+        "key replicate",
+        "Replicate a key from a source to a destination cluster",
+        _REQUIRED_FILTER,
+        *_SOURCE_AND_DESTINATION,
+    ),
 )
 _WRAP = (
     Option("payload-filter", Takes.MANY, required=True),
@@ -231,7 +248,7 @@ _WRAP = (
     Option("payload-approval"),
 )
 _UNWRAP = (
-    _ONE_KEY,
+    _REQUIRED_FILTER,
     needed("key-type-class"),
     needed("label"),
     Option("data"),
@@ -255,15 +272,24 @@ _VERIFY = (*_SIGN, Option("signature"), Option("signature-path"))
 _SIGNING = {"rsa-pkcs": (), "rsa-pkcs-pss": _PSS, "ecdsa": ()}
 _CRYPTO_COMMANDS = (
     *(
-        _command(f"key wrap {each}", f"Wrap a payload key with {each}", *_WRAP, *more)
-        for each, more in WRAPPINGS.items()
+        _command(f"key wrap {wrapping}", f"Wrap a payload key with {wrapping}", *_WRAP, *extra)
+        for wrapping, extra in WRAPPINGS.items()
     ),
-    *(_command(f"key unwrap {each}", f"Unwrap a key with {each}", *_UNWRAP, *more) for each, more in WRAPPINGS.items()),
-    *(_command(f"crypto sign {each}", f"Sign with {each}", *_SIGN, *more) for each, more in _SIGNING.items()),
-    *(_command(f"crypto verify {each}", f"Verify with {each}", *_VERIFY, *more) for each, more in _SIGNING.items()),
+    *(
+        _command(f"key unwrap {wrapping}", f"Unwrap a key with {wrapping}", *_UNWRAP, *extra)
+        for wrapping, extra in WRAPPINGS.items()
+    ),
+    *(
+        _command(f"crypto sign {algorithm}", f"Sign with {algorithm}", *_SIGN, *extra)
+        for algorithm, extra in _SIGNING.items()
+    ),
+    *(
+        _command(f"crypto verify {algorithm}", f"Verify with {algorithm}", *_VERIFY, *extra)
+        for algorithm, extra in _SIGNING.items()
+    ),
 )
 
 COMMANDS: dict[tuple[str, ...], Command] = {
-    each.path: each for each in (*_USER_COMMANDS, *_QUORUM_COMMANDS, *_KEY_COMMANDS, *_CRYPTO_COMMANDS)
+    command.path: command for command in (*_USER_COMMANDS, *_QUORUM_COMMANDS, *_KEY_COMMANDS, *_CRYPTO_COMMANDS)
 }
 """All commands, by the words that name them."""

@@ -1,7 +1,8 @@
-"""The configuration files of the emulated client in the format of SDK 5: cloudhsm-cli.cfg and one for each component.
+"""Reads and writes the Client SDK 5 configuration files on the lab's emulated client host.
 
-See the user guide, configure-sdk-5. Before configuration, the host name is literally `%%HSM_IP_ADDRESS%%`. Unknown
-members are kept.
+Each component (cloudhsm-cli, the PKCS#11 library) has one JSON file, as in the user guide (configure-sdk-5). The
+emulated configure tools write them, and the emulated CLI and library read from them which HSMs to connect to. Until a
+component is configured, its host name is literally `%%HSM_IP_ADDRESS%%`. Unknown JSON members are kept.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from hsmctl.lab.folder import write_private
 UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 PORT = 2223
 NO_DISCOVERY = "lab_no_discovery"
-"""A member of a server entry that only the lab has: the client has not learned of other HSMs yet."""
+"""A lab-only member of a server entry, which keeps the client from discovering the other HSMs."""
 CERTIFICATE_STORAGE = "enable_certificate_storage"
 ECDH_WITHOUT_KDF = "enable_ecdh_without_kdf"
 """Options of the PKCS#11 library. UNCONFIRMED: their names in the file."""
@@ -28,13 +29,13 @@ COMPONENTS = ("cli", "pkcs11")
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """A folder like /opt/cloudhsm."""
+    """The paths of an SDK installation, whose `root` corresponds to /opt/cloudhsm."""
 
     root: Path
 
     @classmethod
     def below(cls, host: Path) -> Installation:
-        """The installation in the folder of a client host."""
+        """Return the installation inside the folder of an emulated client host."""
         return cls(host / "opt" / "cloudhsm")
 
     @property
@@ -78,7 +79,9 @@ class ClusterEntry:
     cluster_id: str | None
     addresses: tuple[tuple[str, int], ...]
     ca: Path
+    """The customer's CA certificate, with which the HSMs are verified."""
     certificate: Path | None
+    """The client certificate for mutual TLS, if any; `key` is its private key."""
     key: Path | None
     availability_check: bool
     discovers: bool = False
@@ -96,9 +99,12 @@ class LibrarySettings:
 
 
 def library_settings(installation: Installation, cluster_id: str) -> LibrarySettings:
-    """The settings for a cluster; the defaults if the client is not configured for it, as in a restore test."""
+    """Read the PKCS#11 library's settings for a cluster.
+
+    Returns the permissive defaults if the client is not configured for that cluster, as in a restore test.
+    """
     try:
-        entries = [each["cluster"] for each in read(installation.configuration("pkcs11"))["clusters"]]
+        entries = [item["cluster"] for item in read(installation.configuration("pkcs11"))["clusters"]]
     except (SetupError, KeyError, TypeError):
         return LibrarySettings()
     for entry in entries:
@@ -135,36 +141,39 @@ def server_entries(addresses: Sequence[str]) -> list[dict[str, Any]]:
 
 
 def select_cluster(document: Mapping[str, Any], cluster_id: str) -> ClusterEntry:
-    """The cluster with this id or, without an id, the only configured cluster."""
-    found = [each.get("cluster", {}) for each in document["clusters"]]
+    """Return the configured cluster with this id, or the only one if the id is empty.
+
+    Raises SetupError if it is missing, ambiguous or not validly configured.
+    """
+    entries = [item.get("cluster", {}) for item in document["clusters"]]
     if cluster_id:
-        found = [each for each in found if each.get("cluster_id") == cluster_id]
-        if not found:
+        entries = [entry for entry in entries if entry.get("cluster_id") == cluster_id]
+        if not entries:
             raise SetupError(f"Cluster {cluster_id} is not in the configuration file")
-    elif len(found) > 1:
+    elif len(entries) > 1:
         raise SetupError("multiple clusters provided in configuration file. Please specify `cluster-id`")
-    return _cluster(found[0])
+    return _cluster(entries[0])
 
 
 def _cluster(entry: Mapping[str, Any]) -> ClusterEntry:
-    enabled = [each for each in entry.get("servers", ()) if each.get("enable", True)]
+    enabled = [server_entry for server_entry in entry.get("servers", ()) if server_entry.get("enable", True)]
     for server in enabled:
         if server["hostname"] == UNCONFIGURED:
             raise SetupError(f"Config key hostname has invalid value {UNCONFIGURED}")
     options = entry.get("options", {})
     return ClusterEntry(
         cluster_id=entry.get("cluster_id"),
-        addresses=tuple((each["hostname"], int(each.get("port", PORT))) for each in enabled),
-        ca=_referenced(entry, "hsm_ca_file") or Path("/opt/cloudhsm/etc/customerCA.crt"),
-        certificate=_referenced(entry, "client_cert_hsm_tls_path"),
-        key=_referenced(entry, "client_key_hsm_tls_path"),
+        addresses=tuple((server_entry["hostname"], int(server_entry.get("port", PORT))) for server_entry in enabled),
+        ca=_referenced_file(entry, "hsm_ca_file") or Path("/opt/cloudhsm/etc/customerCA.crt"),
+        certificate=_referenced_file(entry, "client_cert_hsm_tls_path"),
+        key=_referenced_file(entry, "client_key_hsm_tls_path"),
         availability_check=not options.get("disable_key_availability_check", False),
-        discovers=not any(NO_DISCOVERY in each for each in enabled),
+        discovers=not any(NO_DISCOVERY in server_entry for server_entry in enabled),
     )
 
 
-def _referenced(entry: Mapping[str, Any], name: str) -> Path | None:
-    """The path of a file named in the configuration."""
+def _referenced_file(entry: Mapping[str, Any], name: str) -> Path | None:
+    """Return the path in the member `name`, or None if it is absent. Raises SetupError if it is no file."""
     if name not in entry:
         return None
     path = Path(entry[name])

@@ -1,7 +1,8 @@
-"""`python -m hsmctl.lab.client.configure ROOT COMPONENT WORDS…`: the emulated configure-cli and configure-pkcs11.
+"""`python -m hsmctl.lab.client.configure ROOT COMPONENT WORDS…`: the lab's emulated configure tools.
 
-Writes the configuration of a component like the tools of SDK 5 (user guide, configure-sdk-5, configure-tool-params5),
-with the given addresses or those from DescribeClusters, which it calls with the credentials of its environment.
+Like configure-cli and configure-pkcs11 of SDK 5, it edits the configuration file of COMPONENT in the installation at
+ROOT (user guide, configure-sdk-5, configure-tool-params5). The HSM addresses come from the command line, or from
+DescribeClusters, which it calls with the credentials of its environment.
 """
 
 from __future__ import annotations
@@ -24,12 +25,15 @@ from hsmctl.lab.client.configuration_file import (
 from hsmctl.lab.folder import keep_new_files_private
 
 Entry = dict[str, Any]
-_MUTUAL = {"client_cert_hsm_tls_file": "client_cert_hsm_tls_path", "client_key_hsm_tls_file": "client_key_hsm_tls_path"}
-"""The configuration member that each parsed option sets."""
+_MTLS_MEMBERS = {
+    "client_cert_hsm_tls_file": "client_cert_hsm_tls_path",
+    "client_key_hsm_tls_file": "client_key_hsm_tls_path",
+}
+"""For each mutual TLS option, the member of the configuration that it sets."""
 
 
 class _Parser(argparse.ArgumentParser):
-    """Reports usage errors in one line, as clap does."""
+    """Reports usage errors in one line, like clap, the argument parser of the real tools."""
 
     def error(self, message: str) -> NoReturn:
         """Exit with code 2."""
@@ -57,8 +61,8 @@ def _parser(component: str) -> argparse.ArgumentParser:
     parser = _Parser(prog=f"configure-{component}", allow_abbrev=False)
     parser.add_argument("-a", nargs="+", metavar="IP", dest="addresses")
     _add_cluster_options(parser)
-    own = ("certificate-storage", "ecdh-without-kdf") if component == "pkcs11" else ()
-    for name in ("key-availability-check", "validate-key-at-init", *own):
+    library_switches = ("certificate-storage", "ecdh-without-kdf") if component == "pkcs11" else ()
+    for name in ("key-availability-check", "validate-key-at-init", *library_switches):
         parser.add_argument(f"--disable-{name}", dest=name.replace("-", "_"), action="store_false", default=None)
         parser.add_argument(f"--enable-{name}", dest=name.replace("-", "_"), action="store_true")
     parser.add_argument("--default-retry-mode", choices=("off", "standard"))
@@ -78,30 +82,37 @@ def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(f"--{name}")
 
 
-def _apply(document: dict[str, Any], installation: Installation, asked: argparse.Namespace) -> None:
+def _apply(document: dict[str, Any], installation: Installation, arguments: argparse.Namespace) -> None:
     """Apply the options to the configuration."""
     clusters: list[Entry] = document["clusters"]
-    if asked.verb == "remove-cluster":
-        document["clusters"] = [each for each in clusters if each["cluster"].get("cluster_id") != asked.cluster_id]
+    if arguments.verb == "remove-cluster":
+        document["clusters"] = [
+            cluster_entry
+            for cluster_entry in clusters
+            if cluster_entry["cluster"].get("cluster_id") != arguments.cluster_id
+        ]
         return
-    if asked.verb == "add-cluster":
-        entry = _new(installation)
-        document["clusters"] = [*(each for each in clusters if _is_other(each, asked.cluster_id)), entry]
+    if arguments.verb == "add-cluster":
+        entry = _new_cluster_entry(installation)
+        document["clusters"] = [
+            *(cluster_entry for cluster_entry in clusters if _is_other_cluster(cluster_entry, arguments.cluster_id)),
+            entry,
+        ]
     elif len(clusters) > 1:
         raise SetupError("multiple clusters provided in configuration file. Use add-cluster and remove-cluster")
     else:
         entry = clusters[0]
-    _set(entry["cluster"], asked)
-    if asked.verb is None:
-        _set_logging(document.setdefault("logging", {}), asked)
+    _set_cluster_options(entry["cluster"], arguments)
+    if arguments.verb is None:
+        _set_logging(document.setdefault("logging", {}), arguments)
 
 
-def _is_other(entry: Entry, cluster_id: str) -> bool:
+def _is_other_cluster(entry: Entry, cluster_id: str) -> bool:
     """Whether the entry is for another cluster; an entry without a cluster id is replaced."""
     return "cluster_id" in entry["cluster"] and entry["cluster"]["cluster_id"] != cluster_id
 
 
-def _new(installation: Installation) -> Entry:
+def _new_cluster_entry(installation: Installation) -> Entry:
     options = {"disable_key_availability_check": False}
     return {
         "type": "hsm1",
@@ -109,49 +120,51 @@ def _new(installation: Installation) -> Entry:
     }
 
 
-def _set(cluster: Entry, asked: argparse.Namespace) -> None:
-    if asked.cluster_id:
-        cluster["cluster_id"] = asked.cluster_id
-        cluster["servers"] = server_entries(_described(asked))
-    elif getattr(asked, "addresses", None):
-        cluster["servers"] = server_entries(asked.addresses)
-    if asked.hsm_ca_cert:
-        cluster["hsm_ca_file"] = asked.hsm_ca_cert
-    given = {member: getattr(asked, option) for option, member in _MUTUAL.items() if getattr(asked, option)}
-    if len(given) == 1:
+def _set_cluster_options(cluster: Entry, arguments: argparse.Namespace) -> None:
+    if arguments.cluster_id:
+        cluster["cluster_id"] = arguments.cluster_id
+        cluster["servers"] = server_entries(_describe_hsm_addresses(arguments))
+    elif getattr(arguments, "addresses", None):
+        cluster["servers"] = server_entries(arguments.addresses)
+    if arguments.hsm_ca_cert:
+        cluster["hsm_ca_file"] = arguments.hsm_ca_cert
+    mtls_paths = {
+        member: getattr(arguments, option) for option, member in _MTLS_MEMBERS.items() if getattr(arguments, option)
+    }
+    if len(mtls_paths) == 1:
         raise SetupError("--client-cert-hsm-tls-file and --client-key-hsm-tls-file must be given together")
-    cluster.update(given)
+    cluster.update(mtls_paths)
     options = cluster.setdefault("options", {})
-    if getattr(asked, "key_availability_check", None) is not None:
-        options["disable_key_availability_check"] = not asked.key_availability_check
+    if getattr(arguments, "key_availability_check", None) is not None:
+        options["disable_key_availability_check"] = not arguments.key_availability_check
     for member in (CERTIFICATE_STORAGE, ECDH_WITHOUT_KDF):
-        if (enabled := getattr(asked, member.removeprefix("enable_"), None)) is not None:
+        if (enabled := getattr(arguments, member.removeprefix("enable_"), None)) is not None:
             options[member] = enabled
-    if getattr(asked, "default_retry_mode", None):
-        cluster["retry_mode"] = asked.default_retry_mode
+    if getattr(arguments, "default_retry_mode", None):
+        cluster["retry_mode"] = arguments.default_retry_mode
 
 
-def _set_logging(logging: Entry, asked: argparse.Namespace) -> None:
+def _set_logging(logging: Entry, arguments: argparse.Namespace) -> None:
     names = ("log_level", "log_type", "log_file", "log_interval")
-    logging.update({name: getattr(asked, name) for name in names if getattr(asked, name)})
+    logging.update({name: getattr(arguments, name) for name in names if getattr(arguments, name)})
 
 
-def _described(asked: argparse.Namespace) -> list[str]:
-    """The addresses of all HSMs of the cluster, from DescribeClusters."""
+def _describe_hsm_addresses(arguments: argparse.Namespace) -> list[str]:
+    """Call DescribeClusters, and return the addresses of all HSMs of the cluster."""
     import botocore.session
     from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 
     try:
         session = botocore.session.Session()
-        client: Any = session.create_client("cloudhsmv2", region_name=asked.region, endpoint_url=asked.endpoint)
-        found = client.describe_clusters(Filters={"clusterIds": [asked.cluster_id]})["Clusters"]
+        client: Any = session.create_client("cloudhsmv2", region_name=arguments.region, endpoint_url=arguments.endpoint)
+        clusters = client.describe_clusters(Filters={"clusterIds": [arguments.cluster_id]})["Clusters"]
     except NoCredentialsError as error:
         raise SetupError("No credentials in the property bag") from error
     except (BotoCoreError, ClientError) as error:
-        raise SetupError(f"Failed to describe cluster {asked.cluster_id}: {error}") from error
-    addresses = [hsm["EniIp"] for each in found for hsm in each["Hsms"] if hsm.get("EniIp")]
+        raise SetupError(f"Failed to describe cluster {arguments.cluster_id}: {error}") from error
+    addresses = [hsm["EniIp"] for cluster in clusters for hsm in cluster["Hsms"] if hsm.get("EniIp")]
     if not addresses:
-        raise SetupError(f"Cluster {asked.cluster_id} has no HSM")
+        raise SetupError(f"Cluster {arguments.cluster_id} has no HSM")
     return addresses
 
 

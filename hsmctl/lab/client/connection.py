@@ -1,4 +1,8 @@
-"""The connection of the emulated client to one HSM, over the network, with the same protocol as hsmctl's own client."""
+"""The network connection from the lab's emulated client software to one emulated HSM.
+
+It uses TLS inside TLS, as the real client does, and carries the request frames of hsmctl's agent protocol.
+`hsm_connections.py` keeps one for each HSM of a cluster. The HSM's side is `lab/hsm/listener.py`.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ _log = logging.getLogger(__name__)
 
 
 class Refusal(Exception):
-    """The HSM refused an operation; `code` identifies the reason, if it matters."""
+    """The HSM refused an operation. `sentence` is the message; `code` names the reason, or is empty."""
 
     def __init__(self, code: str, sentence: str) -> None:
         super().__init__(sentence)
@@ -35,14 +39,14 @@ class HsmConnection:
     """The connection to one HSM."""
 
     def __init__(self, host: str, port: int, cluster: ClusterEntry, seconds: float) -> None:
-        """Connect."""
+        """Connect and greet the HSM within `seconds`. Raises Disconnected if that fails."""
         self.host = host
         self._number = 0
         outer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         outer.check_hostname = False
         outer.verify_mode = ssl.CERT_NONE  # it is self-signed; the inner layer authenticates the HSM
         try:
-            self._stream: Stream = connect(host, port, outer, _inner(cluster), time.monotonic() + seconds)
+            self._stream: Stream = connect(host, port, outer, _inner_tls_context(cluster), time.monotonic() + seconds)
             self.ask("hello", protocol=PROTOCOL, version=__version__)
         except OSError as error:
             _log.error("Tls connection to %s failed: %s", host, error)
@@ -89,8 +93,8 @@ class HsmConnection:
         self._stream.close()
 
 
-def _inner(cluster: ClusterEntry) -> ssl.SSLContext:
-    """The inner TLS layer: trusts only the customer CA, and has the client's certificate if one is configured."""
+def _inner_tls_context(cluster: ClusterEntry) -> ssl.SSLContext:
+    """Build the inner TLS context, which trusts only the customer CA and has any client certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(cluster.ca)

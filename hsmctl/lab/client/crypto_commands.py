@@ -1,4 +1,9 @@
-"""Commands of the emulated cloudhsm-cli that use keys (cloudhsm_cli-crypto, cloudhsm_cli-key-wrap, -unwrap)."""
+"""The commands of the lab's emulated cloudhsm-cli that use keys: sign, verify, wrap and unwrap.
+
+`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
+the result as the `data` of the JSON answer. Each handler selects its keys by filter, and has one HSM do the
+cryptography. See the user guide: cloudhsm_cli-crypto, cloudhsm_cli-key-wrap and -unwrap.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +19,8 @@ def sign(session: ToolSession, asked: ParsedCommand) -> Data:
     """Sign data."""
     cluster = session.connect_logged_in(asked)
     reference = key_commands.select_key(session, cluster, asked.many("key-filter"))
-    what = {**_what(session, asked), **session.approval(asked)}
-    answer = key_commands.ask_one(cluster, "key use", action="sign", reference=reference, **what)
+    request = {**_signature_arguments(session, asked), **session.approval(asked)}
+    answer = key_commands.ask_one(cluster, "key use", action="sign", reference=reference, **request)
     return {"key-reference": reference, "signature": answer["result"]}
 
 
@@ -23,9 +28,9 @@ def verify(session: ToolSession, asked: ParsedCommand) -> Data:
     """Verify a signature."""
     cluster = session.connect_logged_in(asked)
     reference = key_commands.select_key(session, cluster, asked.many("key-filter"))
-    signature = _given(session, asked, "signature")
-    what = {**_what(session, asked), "signature": signature}
-    key_commands.ask_one(cluster, "key use", action="verify", reference=reference, **what)
+    signature = _option_or_file(session, asked, "signature")
+    request = {**_signature_arguments(session, asked), "signature": signature}
+    key_commands.ask_one(cluster, "key use", action="verify", reference=reference, **request)
     return {"message": "Signature verified successfully"}
 
 
@@ -41,7 +46,7 @@ def wrap(session: ToolSession, asked: ParsedCommand) -> Data:
         action="wrap",
         reference=wrapping,
         payload=payload,
-        **_wrapping(asked),
+        **_wrapping_arguments(asked),
         **session.approval(asked),
     )
     data = {"payload_key_reference": payload, "wrapping_key_reference": wrapping}
@@ -57,47 +62,47 @@ def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
     if kind not in ("aes", "generic-secret", "rsa-private", "ec-private"):
         raise CommandError(f"Unwrapping {kind} is not emulated")
     reference = key_commands.select_key(session, cluster, asked.many("filter"))
-    what = {**_wrapping(asked), "data": _given(session, asked, "data"), **session.approval(asked)}
-    value = key_commands.ask_one(cluster, "key use", action="unwrap", reference=reference, **what)["result"]
-    given = key_generate_commands.attributes(asked.many("attributes"))
+    request = {**_wrapping_arguments(asked), "data": _option_or_file(session, asked, "data"), **session.approval(asked)}
+    value = key_commands.ask_one(cluster, "key use", action="unwrap", reference=reference, **request)["result"]
+    given_attributes = key_generate_commands.attributes(asked.many("attributes"))
     object_class = "private-key" if kind.endswith("-private") else "secret-key"
-    full = {**key_generate_commands.UNWRAPPED, **key_generate_commands.changeable(given)}
-    wanted = {
-        **_unwrapped_key(kind, value),
+    all_attributes = {**key_generate_commands.UNWRAPPED, **key_generate_commands.changeable(given_attributes)}
+    key_request = {
+        **_unwrapped_key_request(kind, value),
         **key_generate_commands.quorum_values(asked),
-        **key_generate_commands.description(asked.text("label"), given),
-        "attributes": {object_class: full},
+        **key_generate_commands.description(asked.text("label"), given_attributes),
+        "attributes": {object_class: all_attributes},
     }
-    created = key_generate_commands.create_keys(session, cluster, wanted, asked.many("share-crypto-users"))
+    created = key_generate_commands.create_keys(session, cluster, key_request, asked.many("share-crypto-users"))
     return {"key": created[object_class]}
 
 
-def _unwrapped_key(kind: str, value: str) -> dict[str, object]:
-    """The request for a key with this value: a secret, or PKCS#8, in base64."""
+def _unwrapped_key_request(kind: str, value: str) -> dict[str, object]:
+    """Build the request that stores an unwrapped value, which is a secret or PKCS#8 in base64."""
     if kind.endswith("-private"):
         return key_generate_commands.existing_private_key(base64.b64decode(value), kind)
     size = 8 * len(base64.b64decode(value)) if kind == "aes" else 256
     return {"kind": kind, "size": str(size), "value": value}
 
 
-def _wrapping(asked: ParsedCommand) -> dict[str, str]:
+def _wrapping_arguments(asked: ParsedCommand) -> dict[str, str]:
     """The algorithm of a wrap, and the parameters of AES-GCM."""
     return {"algorithm": asked.command.path[-1], "aad": asked.text("aad"), "tag_bits": asked.text("tag-length-bits")}
 
 
-def _what(session: ToolSession, asked: ParsedCommand) -> dict[str, object]:
+def _signature_arguments(session: ToolSession, asked: ParsedCommand) -> dict[str, object]:
     """The arguments of a signature: algorithm, hash and data."""
     return {
         "algorithm": asked.command.path[-1],
         "hash": asked.text("hash-function"),
-        "data": _given(session, asked, "data"),
+        "data": _option_or_file(session, asked, "data"),
         "is_digest": asked.text("data-type") == "digest",
         "salt": asked.text("salt-length"),
     }
 
 
-def _given(session: ToolSession, asked: ParsedCommand, name: str) -> str:
-    """The value of an option, or of the file in its `-path` variant, in base64."""
+def _option_or_file(session: ToolSession, asked: ParsedCommand, name: str) -> str:
+    """Return the base64 data of `--NAME`, or of the file in `--NAME-path`; exactly one must be given."""
     if asked.typed(name) == asked.typed(f"{name}-path"):
         raise CommandError(f"Either --{name} or --{name}-path must be provided")
     if asked.typed(name):

@@ -1,6 +1,8 @@
-"""A client host of the lab: an OpenSSH sshd on loopback that runs as the user of the lab.
+"""Runs the lab's emulated client hosts, each an OpenSSH sshd on the loopback address.
 
-One folder has its host key, the user's key, known_hosts, and the home folder for logins.
+They stand in for the EC2 instances on which hsmctl runs cloudhsm-cli over SSH. The supervisor (the lab's main process)
+starts them as the lab's own user, and writes an SSH configuration that reaches them. A host's folder has its host key,
+the user's key, known_hosts, the emulated SDK and the home folder for logins.
 """
 
 from __future__ import annotations
@@ -30,7 +32,8 @@ from hsmctl.lab.slow_profile import SlowProfile
 
 ADDRESS = "127.0.0.1"
 _SSHD = Path("/usr/sbin/sshd")
-_DYING_WITH_US = ("/usr/bin/setpriv", "--pdeathsig", "TERM")
+_END_WITH_PARENT = ("/usr/bin/setpriv", "--pdeathsig", "TERM")
+"""A command prefix that makes a program get SIGTERM when its parent ends."""
 _PRIVILEGE_FOLDER = Path("/run/sshd")
 _START_SECONDS = 5.0
 
@@ -39,7 +42,7 @@ _log = logging.getLogger(__name__)
 
 def available() -> bool:
     """Whether sshd is installed."""
-    return _SSHD.exists() and Path(_DYING_WITH_US[0]).exists()
+    return _SSHD.exists() and Path(_END_WITH_PARENT[0]).exists()
 
 
 def check_available() -> None:
@@ -68,7 +71,7 @@ class EmulatedHost:
         return Installation(self.folder / "opt" / "cloudhsm")
 
     def described(self) -> Mapping[str, object]:
-        """The host as the lab's status shows it."""
+        """Return the host's entry for `hsmctl lab status`."""
         return {
             "name": self.name,
             "state": self.state,
@@ -82,7 +85,7 @@ class EmulatedHost:
 
     @property
     def state(self) -> str:
-        """running, dead, or missing if sshd is not installed."""
+        """The state of the sshd: `running`, `dead`, or `missing` if it is not installed."""
         if self._process is None:
             return "dead" if available() else "missing"
         return "running" if self._process.poll() is None else "dead"
@@ -114,13 +117,13 @@ class EmulatedHost:
         self._configure()
         with (self.folder / "log").open("ab") as log:
             self._process = subprocess.Popen(  # noqa: S603 - words of our own
-                [*_DYING_WITH_US, str(_SSHD), "-D", "-e", "-f", str(self.folder / "sshd_config")],
+                [*_END_WITH_PARENT, str(_SSHD), "-D", "-e", "-f", str(self.folder / "sshd_config")],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
             )
         write_private(self.folder / PID_FILE, str(self._process.pid).encode())
-        if not self._listens():
+        if not self._wait_until_listening():
             _log.error("sshd of the client host did not start: %s", (self.folder / "log").read_text()[-500:])
 
     def _make_keys(self) -> None:
@@ -137,18 +140,18 @@ class EmulatedHost:
         (self.folder / "home").mkdir(mode=0o700, exist_ok=True)
 
     def _free_port(self) -> int:
-        """The previous port, if it is free, because known_hosts and users refer to it."""
+        """Reserve a port, preferably the previous one, because known_hosts and users refer to it."""
         file = self.folder / "port"
-        wanted = int(file.read_text()) if file.exists() else 0
+        previous_port = int(file.read_text()) if file.exists() else 0
         try:
-            port = reserved_port(wanted)
+            port = reserved_port(previous_port)
         except OSError:
             port = reserved_port()
         write_private(file, str(port).encode())
         return port
 
     def _configure(self) -> None:
-        """Write the configuration of the server, and its key as clients know it."""
+        """Write sshd_config, and a known_hosts file with the host's key."""
         folder = self.folder
         user = getpass.getuser()
         public = (folder / "host_key.pub").read_text()
@@ -173,7 +176,7 @@ class EmulatedHost:
         write_private(folder / "sshd_config", "\n".join((*server, "")).encode())
 
     def ssh_entry(self) -> str:
-        """The host's entry in an SSH configuration. In a slow lab, it leads through a tunnel."""
+        """Return the host's entry for ssh_config. A lab that imitates AWS's delays adds a slow ProxyCommand."""
         folder = self.folder
         client = [
             f"Host {self.name}",
@@ -190,7 +193,7 @@ class EmulatedHost:
             client.append(f"  ProxyCommand {python} -P -m hsmctl.lab.client.tunnel %h %p {factor:g}")
         return "\n".join((*client, ""))
 
-    def _listens(self) -> bool:
+    def _wait_until_listening(self) -> bool:
         """Wait until the sshd accepts connections; False after a time limit."""
         deadline = time.monotonic() + _START_SECONDS
         while time.monotonic() < deadline and self.state == "running":
@@ -204,10 +207,10 @@ class EmulatedHost:
 
 
 def reserved_port(port: int = 0) -> int:
-    """Return this port, or any if it is 0, and keep it for an sshd that is about to start.
+    """Reserve this port, or any if it is 0, for an sshd that is about to start, and return it.
 
-    The side of a connection that closes first stays in TIME_WAIT for a minute. Meanwhile only a server that names the
-    port and sets SO_REUSEADDR gets it.
+    This opens and closes a connection, which leaves the port in TIME_WAIT for a minute. Meanwhile only a server that
+    names the port and sets SO_REUSEADDR gets it.
     """
     with socket.create_server((ADDRESS, port)) as listening, socket.create_connection(listening.getsockname()):
         accepted, _ = listening.accept()

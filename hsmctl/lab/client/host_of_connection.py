@@ -1,7 +1,8 @@
-"""Finds the client host that made a connection to an HSM.
+"""Finds out which of the lab's emulated client hosts made a connection to an emulated HSM.
 
-All hosts connect from 127.0.0.1, so the address does not tell. The process that has the other end of the connection
-does: it descends from the sshd of its host. Any other process of this machine counts as the first host.
+The HSM's listener needs this for faults that block single hosts. All hosts connect from 127.0.0.1, so the address does
+not tell. Instead, /proc shows which process has the other end of the connection, and that process descends from the
+sshd of its host. Any other process of this machine counts as the first host.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ PID_FILE = "sshd.pid"
 
 
 def host_of_connection(lab: LabFolder, client_port: int, hsm_port: int) -> str:
-    """The name of the host whose process connected from `client_port`; empty for KMS, which is in the supervisor."""
+    """Return the name of the host whose process connected from `client_port`.
+
+    The name is empty for the emulated KMS, which runs in the supervisor, the lab's main process.
+    """
     sockets = _sockets(client_port, hsm_port)
     for pid_file in lab.further_clients.glob(f"*/{PID_FILE}"):
         if any(sockets & _open_files(pid) for pid in descendants(int(pid_file.read_text()))):
@@ -49,6 +53,7 @@ def _sockets(local_port: int, remote_port: int) -> set[str]:
 
 
 def _open_files(pid: int) -> set[str]:
+    """Return the targets of a process's file descriptors; empty if the process has ended."""
     files = set()
     with suppress(OSError):  # the process has ended
         for descriptor in os.scandir(f"/proc/{pid}/fd"):

@@ -1,8 +1,9 @@
-"""The connections of the emulated client to the HSMs of a cluster, and how their answers are combined.
+"""Connects the lab's emulated client to all HSMs of a cluster, and sends requests to them.
 
-A change is made on each connected HSM in turn. An HSM that is not connected misses it, and it is not repeated later
-(user guide, cluster synchronization: users and policies). Coverage counts the connected HSMs only. One configured HSM
-is enough: the client learns the others from it (user guide, application integration).
+The handlers of the emulated cloudhsm-cli use `ClusterConnections` to read from every HSM or to change each in turn. As
+on AWS, an HSM that is not connected misses a change, which is not repeated later (user guide, cluster synchronization:
+users and policies). "Coverage" says whether all connected HSMs have an item. One configured HSM is enough: the client
+learns the others from it (user guide, application integration).
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ INCONSISTENT = "inconsistent"
 Dial = Callable[[str, int, ClusterEntry, float], HsmConnection]
 """Connects to host and port within a time limit in seconds, or raises Disconnected."""
 Arguments = Callable[[HsmConnection], Mapping[str, object]]
+"""Returns the arguments of a request for one HSM."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,7 @@ class Challenge(NamedTuple):
 
     data: str
     number: str
+    """The digest of `data`, which is what the user signs."""
 
 
 class ClusterConnections:
@@ -57,16 +60,16 @@ class ClusterConnections:
         """
         self.cluster = cluster
         self.hsms = _connect_all(dial, cluster.addresses, cluster, seconds)
-        members = _members(self.hsms) if cluster.discovers else []
+        members = _discover_addresses(self.hsms) if cluster.discovers else []
         configured = {(_ipv4(host), port) for host, port in cluster.addresses}
-        self.hsms += _connect_all(dial, [each for each in members if each not in configured], cluster, seconds)
-        self.missing = len(set(members) - {(_ipv4(line.host), PORT) for line in self.hsms})
+        self.hsms += _connect_all(dial, [address for address in members if address not in configured], cluster, seconds)
+        self.missing = len(set(members) - {(_ipv4(hsm.host), PORT) for hsm in self.hsms})
         """How many HSMs of the cluster could not be reached at the start."""
         self.challenges: dict[str, str] = {}
         """The challenge of each HSM, by its address."""
         self.last_listing: tuple[object, dict[str, Any]] = (None, {})
         """What the last `key list` depended on, and the keys it found; used for its further pages."""
-        self._check_reached()
+        self._check_any_connected()
 
     def ask_all(self, op: str, **args: object) -> list[dict[str, Any]]:
         """Run an operation on every HSM and return all answers.
@@ -85,9 +88,9 @@ class ClusterConnections:
             SetupError: all HSMs are disconnected.
         """
 
-        def ask(line: HsmConnection) -> dict[str, Any] | None:
+        def ask(hsm: HsmConnection) -> dict[str, Any] | None:
             try:
-                return line.ask(op, **args(line))
+                return hsm.ask(op, **args(hsm))
             except Disconnected:
                 return None
 
@@ -96,65 +99,62 @@ class ClusterConnections:
                 answers = list(pool.map(ask, self.hsms))
             except Refusal as refusal:
                 raise CommandError(refusal.sentence) from refusal
-        self.hsms = [line for line, answer in zip(self.hsms, answers, strict=True) if answer is not None]
-        self._check_reached()
+        self.hsms = [hsm for hsm, answer in zip(self.hsms, answers, strict=True) if answer is not None]
+        self._check_any_connected()
         return [answer for answer in answers if answer is not None]
 
     def grouped(self, op: str, **args: object) -> dict[str, list[HsmConnection]]:
-        """The HSMs by their answer to an operation.
+        """Run an operation on every HSM, and group the HSMs by the text of their answer.
 
-        Raises:
-            CommandError: an HSM refuses.
-            SetupError: all HSMs are disconnected.
+        Raises CommandError if an HSM refuses, and SetupError if all HSMs are disconnected.
         """
         answers = self.ask_all(op, **args)
         groups: dict[str, list[HsmConnection]] = {}
-        for line, answer in zip(self.hsms, answers, strict=True):
-            groups.setdefault(str(answer), []).append(line)
+        for hsm, answer in zip(self.hsms, answers, strict=True):
+            groups.setdefault(str(answer), []).append(hsm)
         return groups
 
-    def stream_from(self, line: HsmConnection, op: str, **args: object) -> Iterator[dict[str, Any]]:
+    def stream_from(self, hsm: HsmConnection, op: str, **args: object) -> Iterator[dict[str, Any]]:
         """Run an operation on one HSM and yield the parts of its answer."""
         try:
-            yield from line.stream(op, **args)
+            yield from hsm.stream(op, **args)
         except Refusal as refusal:
             raise CommandError(refusal.sentence) from refusal
         except Disconnected as error:
-            self.hsms.remove(line)
+            self.hsms.remove(hsm)
             raise CommandError("HSM is disconnected") from error
 
     def change(self, op: str, args: Mapping[str, object] | Arguments, settled: str = "") -> list[str]:
-        """Make a change on each HSM in turn; returns the addresses of HSMs that refused with the code `settled`.
+        """Make a change on each HSM in turn, and return the addresses of those that did not need it.
 
-        `settled` means that the change was already made there.
+        Raises CommandError if an HSM refuses for another reason or disconnects, or if no HSM needed the change; it is
+        still made on the others. Raises SetupError if all HSMs are disconnected.
 
-        Raises:
-            CommandError: an HSM refused for another reason, or all HSMs had the change already; the change is still
-                made on the other HSMs.
-            SetupError: all HSMs are disconnected.
+        Args:
+            settled: The refusal code that means that an HSM does not need the change, such as `exists`.
         """
-        before = len(self.hsms)
-        sentences = list[str]()
-        there = list[str]()
-        sentence = ""
-        for line in tuple(self.hsms):
+        connected_before = len(self.hsms)
+        error_messages = list[str]()
+        settled_hosts = list[str]()
+        settled_message = ""
+        for hsm in tuple(self.hsms):
             try:
-                line.ask(op, **(args(line) if callable(args) else args))
+                hsm.ask(op, **(args(hsm) if callable(args) else args))
             except Refusal as refusal:
                 if settled and refusal.code == settled:
-                    there.append(line.host)
-                    sentence = refusal.sentence
+                    settled_hosts.append(hsm.host)
+                    settled_message = refusal.sentence
                 else:
-                    sentences.append(refusal.sentence)
+                    error_messages.append(refusal.sentence)
             except Disconnected:
-                self.hsms.remove(line)
-        self._check_reached()
-        lost = before - len(self.hsms)
-        if sentences or len(there) == len(self.hsms):
-            raise CommandError(sentences[0] if sentences else sentence)
+                self.hsms.remove(hsm)
+        self._check_any_connected()
+        lost = connected_before - len(self.hsms)
+        if error_messages or len(settled_hosts) == len(self.hsms):
+            raise CommandError(error_messages[0] if error_messages else settled_message)
         if lost:
-            raise CommandError(f"Operation failed on {lost} of {before} connections")
-        return there
+            raise CommandError(f"Operation failed on {lost} of {connected_before} connections")
+        return settled_hosts
 
     def login(self, who: ToolCredentials) -> None:
         """Log in to a randomly chosen HSM first, then to the others.
@@ -167,15 +167,15 @@ class ClusterConnections:
             SetupError: all HSMs are disconnected.
         """
         start = random.randrange(len(self.hsms))  # noqa: S311 - it balances load
-        for number, line in enumerate((*self.hsms[start:], *self.hsms[:start])):
+        for position, hsm in enumerate((*self.hsms[start:], *self.hsms[:start])):
             try:
-                _log_in(line, who, self.challenges.get(line.host))
+                _log_in(hsm, who, self.challenges.get(hsm.host))
             except Refusal as refusal:
-                if number == 0:
+                if position == 0:
                     raise CommandError(refusal.sentence) from refusal
             except Disconnected:
-                self.hsms.remove(line)
-        self._check_reached()
+                self.hsms.remove(hsm)
+        self._check_any_connected()
 
     def logout(self) -> None:
         """Log out from every HSM."""
@@ -184,27 +184,27 @@ class ClusterConnections:
     def challenge(self, username: str) -> list[Challenge]:
         """Get the challenge of every HSM that a user has to sign."""
         answers = self.ask_all("challenge", username=username)
-        self.challenges = {line.host: answer["number"] for line, answer in zip(self.hsms, answers, strict=True)}
+        self.challenges = {hsm.host: answer["number"] for hsm, answer in zip(self.hsms, answers, strict=True)}
         return [Challenge(answer["data"], answer["number"]) for answer in answers]
 
     def signed(self, tokens: Iterable[Mapping[str, str]]) -> Arguments:
-        """Arguments that give each HSM its own entry of a signed token file."""
+        """Return request arguments that give each HSM its own entries of a signed token file."""
         entries = list(tokens)
-        return lambda line: {"tokens": _entries_for(entries, self.challenges.get(line.host))}
+        return lambda hsm: {"tokens": _entries_for(entries, self.challenges.get(hsm.host))}
 
     def close(self) -> None:
         """End every connection."""
-        for line in self.hsms:
-            line.close()
+        for hsm in self.hsms:
+            hsm.close()
 
-    def _check_reached(self) -> None:
+    def _check_any_connected(self) -> None:
         if not self.hsms:
             raise SetupError("HSM is disconnected")
 
 
-def coverage(there: int, of: int) -> str:
-    """The coverage value for something that `there` of `of` connected HSMs have."""
-    return FULL if there == of else INCONSISTENT
+def coverage(holder_count: int, hsm_count: int) -> str:
+    """Return `full` if an item is on all `hsm_count` connected HSMs, and otherwise `inconsistent`."""
+    return FULL if holder_count == hsm_count else INCONSISTENT
 
 
 def common_value(values: Sequence[Any]) -> Any:  # noqa: ANN401 - JSON
@@ -221,11 +221,11 @@ def _ipv4(host: str) -> str:
     return host
 
 
-def _members(hsms: Sequence[HsmConnection]) -> list[tuple[str, int]]:
-    """The addresses of the cluster, from the first HSM that tells them."""
-    for line in hsms:
+def _discover_addresses(hsms: Sequence[HsmConnection]) -> list[tuple[str, int]]:
+    """Return the addresses of the cluster's HSMs, from the first HSM that answers."""
+    for hsm in hsms:
         with suppress(Refusal, Disconnected):
-            return [(host, PORT) for host in line.ask("members")["addresses"]]
+            return [(host, PORT) for host in hsm.ask("members")["addresses"]]
     return []
 
 
@@ -233,7 +233,7 @@ def _connect_all(
     dial: Dial, addresses: Sequence[tuple[str, int]], cluster: ClusterEntry, seconds: float
 ) -> list[HsmConnection]:
     with ThreadPoolExecutor(max(1, len(addresses))) as pool:
-        return [line for line in pool.map(lambda each: _connect(dial, each, cluster, seconds), addresses) if line]
+        return [hsm for hsm in pool.map(lambda address: _connect(dial, address, cluster, seconds), addresses) if hsm]
 
 
 def _connect(dial: Dial, address: tuple[str, int], cluster: ClusterEntry, seconds: float) -> HsmConnection | None:
@@ -243,13 +243,13 @@ def _connect(dial: Dial, address: tuple[str, int], cluster: ClusterEntry, second
         return None
 
 
-def _log_in(line: HsmConnection, who: ToolCredentials, number: str | None) -> None:
-    tokens = _entries_for(who.tokens, number)
-    if who.role == "admin":
-        line.ask("sign in", username=who.username, password=who.password, tokens=tokens)
+def _log_in(hsm: HsmConnection, credentials: ToolCredentials, challenge: str | None) -> None:
+    tokens = _entries_for(credentials.tokens, challenge)
+    if credentials.role == "admin":
+        hsm.ask("sign in", username=credentials.username, password=credentials.password, tokens=tokens)
     else:
-        line.ask("login", user=who.username, password=who.password, token={"tokens": tokens})
+        hsm.ask("login", user=credentials.username, password=credentials.password, token={"tokens": tokens})
 
 
-def _entries_for(entries: Iterable[Mapping[str, str]], number: str | None) -> list[Mapping[str, str]]:
-    return [entry for entry in entries if entry.get("unsigned") == number]
+def _entries_for(entries: Iterable[Mapping[str, str]], challenge: str | None) -> list[Mapping[str, str]]:
+    return [entry for entry in entries if entry.get("unsigned") == challenge]

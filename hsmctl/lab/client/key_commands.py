@@ -1,8 +1,11 @@
-"""Key management commands of the emulated cloudhsm-cli (cloudhsm_cli-key and its pages).
+"""The commands of the lab's emulated cloudhsm-cli that list, change, share and replicate keys.
 
-A listing combines the answers of all connected HSMs, which gives coverage and `inconsistent`. The token of a page is an
-offset. A token key can be created or used only when it is available on two HSMs; the client reports a failure of this
-check only after a long wait (user guide, manage-key-sync; 87 s reported in RadiumGu/pix-proxy-samples).
+`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
+the result as the `data` of the JSON answer (user guide, cloudhsm_cli-key and its pages). A listing merges the entries
+of all connected HSMs, and shows `inconsistent` where they differ. A page token is an offset.
+
+The key availability check lets a token key be created or used only when it is available on two HSMs. The client reports
+its failure only after a long wait (user guide, manage-key-sync; 87 s reported in RadiumGu/pix-proxy-samples).
 """
 
 from __future__ import annotations
@@ -21,7 +24,9 @@ from hsmctl.lab.client.hsm_connections import ClusterConnections, common_value, 
 from hsmctl.lab.client.session import ToolSession
 
 PAGE = 10
+"""The default number of keys in a page."""
 NEEDED = 2
+"""The number of HSMs that the key availability check requires."""
 UNAVAILABLE = "Cannot perform the requested key operation as the key must be available on at least 2 HSMs"
 _NAMED_UNAVAILABLE = (
     "Key {} does not meet the availability requirements - "
@@ -31,7 +36,6 @@ _HEX = re.compile("0x([0-9a-f]{2})+")
 Said = list[Mapping[str, Any]]
 """The entries for one key, from each HSM that has it."""
 Found = dict[str, Said]
-"""Entries by key-reference."""
 Groups = Mapping[str, Sequence[HsmConnection]]
 """The HSMs by the digest of their keys."""
 
@@ -40,35 +44,39 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     """List one page of the matching keys."""
     cluster = session.connect_logged_in(asked)
     check_availability(session, cluster)
-    start = _number(asked, "starting-token", 0)
-    login_of = session.login_of(cluster)
+    start = _integer_option(asked, "starting-token", 0)
+    credentials = session.login_of(cluster)
     filters = asked.many("filter")
-    is_search = bool(_indexed(filters))
+    is_search = bool(_indexed_filters(filters))
     groups = None
     if is_search:
         cluster.ask_all("ping")  # drops an HSM that has gone away
     else:
         groups = cluster.grouped("key digest", continued=start > 0)
-    if not start or cluster.last_listing[0] != (groups, filters, login_of):
-        cluster.last_listing = (groups, filters, login_of), find_keys(cluster, filters, groups)
-    found = cluster.last_listing[1]
+    if not start or cluster.last_listing[0] != (groups, filters, credentials):
+        cluster.last_listing = (groups, filters, credentials), find_keys(cluster, filters, groups)
+    matching_keys = cluster.last_listing[1]
     if session.strict_list:
-        for reference, said in found.items():
+        for reference, entries in matching_keys.items():
             message = _NAMED_UNAVAILABLE.format(int(reference, 16)) if session.strict_list == "named" else UNAVAILABLE
-            check_availability(session, cluster, said, message)
-    chosen = list(found)[start : start + _number(asked, "max-items", PAGE)]
-    verbose = asked.typed("verbose") and login_of is not None and login_of.role != "admin"
-    shown = found
-    if verbose and chosen and not is_search:
-        shown = collect_keys(cluster, groups, full=True, references=chosen)
-    chosen = [reference for reference in chosen if reference in shown]  # the others were deleted meanwhile
-    page = [key_entry(reference, shown[reference], len(cluster.hsms), full=verbose) for reference in chosen]
-    following = start + len(page)
+            check_availability(session, cluster, entries, message)
+    page_references = list(matching_keys)[start : start + _integer_option(asked, "max-items", PAGE)]
+    verbose = asked.typed("verbose") and credentials is not None and credentials.role != "admin"
+    page_entries = matching_keys
+    if verbose and page_references and not is_search:
+        page_entries = collect_keys(cluster, groups, full=True, references=page_references)
+    page_references = [
+        reference for reference in page_references if reference in page_entries
+    ]  # the others were deleted meanwhile
+    page = [
+        key_entry(reference, page_entries[reference], len(cluster.hsms), full=verbose) for reference in page_references
+    ]
+    next_offset = start + len(page)
     return {
         "matched_keys": page,
-        "total_key_count": len(found),
+        "total_key_count": len(matching_keys),
         "returned_key_count": len(page),
-        **({"next_token": str(following)} if following < len(found) else {}),
+        **({"next_token": str(next_offset)} if next_offset < len(matching_keys) else {}),
     }
 
 
@@ -123,35 +131,37 @@ def replicate(session: ToolSession, asked: ParsedCommand) -> Data:
     source = session.log_in_from_environment(asked.text("source-cluster-id"), "")
     destination = session.log_in_from_environment(asked.text("destination-cluster-id"), "DESTINATION_")
     reference, _ = only_key(find_keys(source, asked.many("filter")))
-    said = collect_keys(source, full=True, references=[reference])[reference]
-    if len(said) < len(source.hsms) or any(each != said[0] for each in said):
+    entries = collect_keys(source, full=True, references=[reference])[reference]
+    if len(entries) < len(source.hsms) or any(entry != entries[0] for entry in entries):
         raise CommandError("The selected key is not synchronized throughout the cluster")
     key = ask_one(source, "key read", reference=reference)
-    failed = _write_to_all(destination, key)
-    if failed:
-        raise CommandError(f"Key replicate failed on {failed} of {len(destination.hsms)} connections")
-    shown = collect_keys(destination, full=True, references=[reference])[reference]
+    failure_count = _write_to_all(destination, key)
+    if failure_count:
+        raise CommandError(f"Key replicate failed on {failure_count} of {len(destination.hsms)} connections")
+    replicated_entries = collect_keys(destination, full=True, references=[reference])[reference]
     return {
-        "key": key_entry(reference, shown, len(destination.hsms), full=True),
+        "key": key_entry(reference, replicated_entries, len(destination.hsms), full=True),
         "message": "Successfully replicated key",
     }
 
 
 def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Groups | None = None) -> Found:
-    """Return the keys that match all filters, sorted by reference.
+    """Return the keys that match all filters, sorted by reference. Raises CommandError for a bad filter.
 
-    Raises:
-        CommandError: a filter is not valid.
+    Args:
+        groups: The HSMs grouped by the digest of their keys, if the caller already has that.
     """
-    wanted = [_filter(each) for each in filters]
-    if having := _indexed(filters):
-        found = _search(cluster, having)
+    conditions = [_parse_filter(text) for text in filters]
+    if having := _indexed_filters(filters):
+        candidates = _search(cluster, having)
     else:
-        found = collect_keys(cluster, groups, full=any(name not in ("key-reference", "label") for name, _ in wanted))
+        candidates = collect_keys(
+            cluster, groups, full=any(name not in ("key-reference", "label") for name, _ in conditions)
+        )
     return {
-        reference: said
-        for reference, said in sorted(found.items())
-        if all(_matches(reference, said[0]["attributes"], name, value) for name, value in wanted)
+        reference: entries
+        for reference, entries in sorted(candidates.items())
+        if all(_matches(reference, entries[0]["attributes"], name, value) for name, value in conditions)
     }
 
 
@@ -159,38 +169,44 @@ def collect_keys(
     cluster: ClusterConnections, groups: Groups | None = None, *, full: bool, references: Sequence[str] | None = None
 ) -> Found:
     """Collect every HSM's entries for all keys, or for these references. HSMs with the same keys are asked once."""
-    found: Found = {}
-    for line, *others in (groups or cluster.grouped("key digest")).values():
-        for batch in cluster.stream_from(line, "key list", full=full, references=references):
+    entries_by_reference: Found = {}
+    for hsm, *others in (groups or cluster.grouped("key digest")).values():
+        for batch in cluster.stream_from(hsm, "key list", full=full, references=references):
             for key in batch["keys"]:
-                found.setdefault(key["reference"], []).extend([key] * (1 + len(others)))
-    return found
+                entries_by_reference.setdefault(key["reference"], []).extend([key] * (1 + len(others)))
+    return entries_by_reference
 
 
-def only_key(found: Found) -> tuple[str, Said]:
-    """Return the only key in a result."""
-    if len(found) != 1:
-        what = f"Key selection criteria matched {len(found)} keys"
-        raise CommandError(f"{what}. Refine selection criteria to select a single key.")
-    return next(iter(found.items()))
+def only_key(matching_keys: Found) -> tuple[str, Said]:
+    """Return the reference and entries of the only matching key; raises CommandError for none or several."""
+    if len(matching_keys) != 1:
+        message = f"Key selection criteria matched {len(matching_keys)} keys"
+        raise CommandError(f"{message}. Refine selection criteria to select a single key.")
+    return next(iter(matching_keys.items()))
 
 
-def key_entry(reference: str, said: Said, of: int, *, full: bool) -> dict[str, object]:
-    """Return a key in the printed format."""
-    attributes = _common_attributes(said)
+def key_entry(reference: str, entries: Said, hsm_count: int, *, full: bool) -> dict[str, object]:
+    """Merge the HSMs' entries for a key into the printed format; without `full`, only the label is shown."""
+    attributes = _common_attributes(entries)
     if not full:
         return {"key-reference": reference, "attributes": {"label": attributes["label"]}}
-    return {"key-reference": reference, "key-info": _key_info(said, of), "attributes": attributes}
+    return {"key-reference": reference, "key-info": _key_info(entries, hsm_count), "attributes": attributes}
 
 
 def check_availability(
-    session: ToolSession, cluster: ClusterConnections, said: Said | None = None, message: str = UNAVAILABLE
+    session: ToolSession, cluster: ClusterConnections, entries: Said | None = None, message: str = UNAVAILABLE
 ) -> None:
-    """Check that a key is available on at least two HSMs, unless the client is configured without this check."""
-    there = len(cluster.hsms) if said is None else min(len(said), len(cluster.hsms))
-    login_of = session.login_of(cluster)
-    admin = login_of is not None and login_of.role == "admin"
-    if cluster.cluster.availability_check and there < NEEDED and not admin:
+    """Raise CommandError, after the client's delay, if a key is on fewer than two HSMs.
+
+    Admins are exempt, and so is a client that is configured without this check.
+
+    Args:
+        entries: The key's entry from each HSM that has it; None checks only the number of connected HSMs.
+    """
+    available_count = len(cluster.hsms) if entries is None else min(len(entries), len(cluster.hsms))
+    credentials = session.login_of(cluster)
+    is_admin = credentials is not None and credentials.role == "admin"
+    if cluster.cluster.availability_check and available_count < NEEDED and not is_admin:
         time.sleep(session.availability_seconds)
         raise CommandError(message)
 
@@ -201,8 +217,8 @@ def ask_one(cluster: ClusterConnections, op: str, **args: object) -> Mapping[str
     Raises:
         CommandError: the HSM refuses.
     """
-    line = random.choice(cluster.hsms)  # noqa: S311 - it balances load
-    *_, answer = cluster.stream_from(line, op, **args)
+    hsm = random.choice(cluster.hsms)  # noqa: S311 - it balances load
+    *_, answer = cluster.stream_from(hsm, op, **args)
     return answer
 
 
@@ -212,8 +228,8 @@ def select_key(session: ToolSession, cluster: ClusterConnections, filters: Seque
     Raises:
         CommandError: no key matches, or more than one, or it is on too few HSMs.
     """
-    reference, said = only_key(find_keys(cluster, filters))
-    check_availability(session, cluster, said)
+    reference, entries = only_key(find_keys(cluster, filters))
+    check_availability(session, cluster, entries)
     return reference
 
 
@@ -224,41 +240,41 @@ def _connect_and_select_key(session: ToolSession, asked: ParsedCommand) -> tuple
 
 def _write_to_all(destination: ClusterConnections, key: Mapping[str, Any]) -> int:
     """Write a key to every HSM; returns the number of failures."""
-    failed = 0
-    for line in tuple(destination.hsms):
+    failure_count = 0
+    for hsm in tuple(destination.hsms):
         try:
-            list(destination.stream_from(line, "key write", **key))
+            list(destination.stream_from(hsm, "key write", **key))
         except CommandError:
-            failed += 1
-    return failed
+            failure_count += 1
+    return failure_count
 
 
-def _indexed(filters: Sequence[str]) -> dict[str, Any]:
+def _indexed_filters(filters: Sequence[str]) -> dict[str, Any]:
     """Return the filters by which an HSM finds keys without reading the others; empty if there are none."""
-    wanted = dict(map(_filter, filters))
-    if reference := re.fullmatch("0x([0-9a-f]{1,16})", wanted.get("key-reference", "")):
+    conditions = dict(map(_parse_filter, filters))
+    if reference := re.fullmatch("0x([0-9a-f]{1,16})", conditions.get("key-reference", "")):
         return {"references": [f"0x{reference[1]:0>16}"]}
-    having = {name: wanted[name][2:] for name in ("id", "check-value") if _HEX.fullmatch(wanted.get(name, ""))}
-    if "label" in wanted and "\\" not in wanted["label"]:  # a backslash may stand for a byte that is not UTF-8
-        having["label"] = wanted["label"].encode(errors="surrogateescape").hex()
+    having = {name: conditions[name][2:] for name in ("id", "check-value") if _HEX.fullmatch(conditions.get(name, ""))}
+    if "label" in conditions and "\\" not in conditions["label"]:  # a backslash may stand for a byte that is not UTF-8
+        having["label"] = conditions["label"].encode(errors="surrogateescape").hex()
     return having
 
 
 def _search(cluster: ClusterConnections, having: Mapping[str, Any]) -> Found:
     """Collect every HSM's whole entries for the keys that match on any HSM."""
 
-    def entries(wanted: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-        lines = tuple(cluster.hsms)
-        batches = (batch for line in lines for batch in cluster.stream_from(line, "key list", full=True, having=wanted))
+    def entries(criteria: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+        hsms = tuple(cluster.hsms)
+        batches = (batch for hsm in hsms for batch in cluster.stream_from(hsm, "key list", full=True, having=criteria))
         return [key for batch in batches for key in batch["keys"]]
 
-    found: Found = {}
+    entries_by_reference: Found = {}
     for key in entries({"references": sorted({key["reference"] for key in entries(having)})}):
-        found.setdefault(key["reference"], []).append(key)
-    return found
+        entries_by_reference.setdefault(key["reference"], []).append(key)
+    return entries_by_reference
 
 
-def _filter(text: str) -> tuple[str, str]:
+def _parse_filter(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not equals or not (name == "key-reference" or name.startswith("attr.")):
         raise CommandError(f"Invalid filter {text}")
@@ -270,36 +286,37 @@ def _matches(reference: str, attributes: Mapping[str, Any], name: str, value: st
         if value.startswith("0x"):
             return int(reference, 16) == int(value, 16)
         return False
-    known = attributes.get(name)
-    return (str(known).lower() if isinstance(known, bool) else str(known)) == value
+    actual_value = attributes.get(name)
+    return (str(actual_value).lower() if isinstance(actual_value, bool) else str(actual_value)) == value
 
 
-def _common_attributes(said: Said) -> Mapping[str, object]:
-    different: list[Mapping[str, object]] = list({id(each): each["attributes"] for each in said}.values())
-    if len(different) == 1:
-        return different[0]
-    names = dict.fromkeys(name for each in different for name in each)
-    return {name: common_value([each.get(name) for each in different]) for name in names}
+def _common_attributes(entries: Said) -> Mapping[str, object]:
+    """Merge the HSMs' attributes of a key; one whose values differ becomes `inconsistent`."""
+    variants: list[Mapping[str, object]] = list({id(entry): entry["attributes"] for entry in entries}.values())
+    if len(variants) == 1:
+        return variants[0]
+    names = dict.fromkeys(name for attributes in variants for name in attributes)
+    return {name: common_value([attributes.get(name) for attributes in variants]) for name in names}
 
 
-def _key_info(said: Said, of: int) -> dict[str, object]:
-    manage, use = said[0].get("quorum", (0, 0))
-    sharers = dict.fromkeys(user for each in said for user in each["shared"])
+def _key_info(entries: Said, hsm_count: int) -> dict[str, object]:
+    manage, use = entries[0].get("quorum", (0, 0))
+    sharers = dict.fromkeys(user for entry in entries for user in entry["shared"])
     return {
-        "key-owners": [{"username": said[0]["owner"], "key-coverage": coverage(len(said), of)}],
+        "key-owners": [{"username": entries[0]["owner"], "key-coverage": coverage(len(entries), hsm_count)}],
         "shared-users": [
-            {"username": user, "key-coverage": coverage(sum(user in each["shared"] for each in said), of)}
+            {"username": user, "key-coverage": coverage(sum(user in entry["shared"] for entry in entries), hsm_count)}
             for user in sharers
         ],
         "key-quorum-values": {"manage-key-quorum-value": manage, "use-key-quorum-value": use},
-        "cluster-coverage": coverage(len(said), of),
+        "cluster-coverage": coverage(len(entries), hsm_count),
     }
 
 
-def _number(asked: ParsedCommand, name: str, usual: int) -> int:
+def _integer_option(asked: ParsedCommand, name: str, default: int) -> int:
     text = asked.text(name)
     if text and not text.isdecimal():
         raise CommandError(f"Invalid value {text} for {name}")
     if text:
         return int(text)
-    return usual
+    return default

@@ -1,6 +1,9 @@
-"""Commands of the emulated cloudhsm-cli that create keys (cloudhsm_cli-key-generate and its pages).
+"""The commands of the lab's emulated cloudhsm-cli that generate and import keys.
 
-A key is generated on one HSM, which answers after replication to the others. Sharing is then set on each HSM in turn.
+`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
+the result as the `data` of the JSON answer (user guide, cloudhsm_cli-key-generate and its pages). A handler builds a
+`key generate` request for one HSM, which answers after the key was replicated to the others. Sharing is then set on
+each HSM in turn.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ _CURVES = {
     "secp521r1": "P-521",
     "secp256k1": "secp256k1",
 }
-_AES = {"sign": "true", "verify": "true"}
+_AES_DEFAULTS = {"sign": "true", "verify": "true"}
 _SENSITIVE = {"sensitive": "true", "always-sensitive": "true"}
 """Attributes of every secret and private key, extractable or not (cloudhsm_cli-key-attributes)."""
 _USES = ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
@@ -37,7 +40,7 @@ def generate_aes(session: ToolSession, asked: ParsedCommand) -> Data:
     if asked.text("key-length-bytes") not in ("16", "24", "32"):
         raise CommandError("Key length must be 16, 24 or 32 bytes")
     return _create_secret_key(
-        session, asked, {"kind": "aes", "size": str(8 * int(asked.text("key-length-bytes")))}, _AES
+        session, asked, {"kind": "aes", "size": str(8 * int(asked.text("key-length-bytes")))}, _AES_DEFAULTS
     )
 
 
@@ -66,18 +69,18 @@ def generate_ec(session: ToolSession, asked: ParsedCommand) -> Data:
 def import_pem(session: ToolSession, asked: ParsedCommand) -> Data:
     """Import a public key."""
     cluster = _connect(session, asked)
-    given = attributes(asked.many("attributes"))
-    full = {**dict.fromkeys(_USES, "false"), "local": "false", **changeable(given)}
-    wanted = {
-        **_public_key(session.read_file(asked.text("path")), asked.text("key-type-class")),
-        **description(asked.text("label"), given),
-        "attributes": {"public-key": full},
+    given_attributes = attributes(asked.many("attributes"))
+    all_attributes = {**dict.fromkeys(_USES, "false"), "local": "false", **changeable(given_attributes)}
+    key_request = {
+        **_public_key_request(session.read_file(asked.text("path")), asked.text("key-type-class")),
+        **description(asked.text("label"), given_attributes),
+        "attributes": {"public-key": all_attributes},
     }
-    return {"key": create_keys(session, cluster, wanted, ())["public-key"], "message": "Successfully imported key"}
+    return {"key": create_keys(session, cluster, key_request, ())["public-key"], "message": "Successfully imported key"}
 
 
 def create_keys(
-    session: ToolSession, cluster: ClusterConnections, wanted: Mapping[str, object], sharers: Iterable[str]
+    session: ToolSession, cluster: ClusterConnections, key_request: Mapping[str, object], sharers: Iterable[str]
 ) -> dict[str, Any]:
     """Create a key or key pair and share it with these users; returns the new keys by class.
 
@@ -85,23 +88,23 @@ def create_keys(
         CommandError: an HSM refuses.
     """
     check_availability(session, cluster)
-    references = ask_one(cluster, "key generate", **wanted)["references"]
+    references = ask_one(cluster, "key generate", **key_request)["references"]
     for username in sharers:
-        for kind, reference in references.items():
-            if kind != "public-key":
+        for key_class, reference in references.items():
+            if key_class != "public-key":
                 cluster.change(
                     "key share", {"reference": reference, "username": username, "is_new": True}, settled="missing"
                 )
-    found = collect_keys(cluster, full=True, references=list(references.values()))
+    entries_by_reference = collect_keys(cluster, full=True, references=list(references.values()))
     return {
-        kind: key_entry(reference, found[reference], len(cluster.hsms), full=True)
-        for kind, reference in references.items()
+        key_class: key_entry(reference, entries_by_reference[reference], len(cluster.hsms), full=True)
+        for key_class, reference in references.items()
     }
 
 
 def attributes(pairs: Iterable[str]) -> dict[str, str]:
     """Parse attributes given as name=value."""
-    given: dict[str, str] = {}
+    parsed: dict[str, str] = {}
     for pair in pairs:
         name, equals, value = pair.partition("=")
         if not equals:
@@ -110,57 +113,65 @@ def attributes(pairs: Iterable[str]) -> dict[str, str]:
             raise CommandError("Token key attribute cannot be supplied via optional attributes")
         if pair == "extractable=true":
             raise CommandError("Attribute extractable cannot be set to the value true by the user for this operation")
-        given[name] = value
-    return given
+        parsed[name] = value
+    return parsed
 
 
-def description(label: str, given: Mapping[str, str]) -> dict[str, object]:
-    """Label, id and extractable in the form HSMs expect; keys are extractable by default."""
+def description(label: str, given_attributes: Mapping[str, str]) -> dict[str, object]:
+    """Return the label, id and extractable flag for a key request; keys are extractable by default."""
     return {
         "label": label.encode().hex(),
-        "id": given.get("id", "").removeprefix("0x"),
-        "extractable": given.get("extractable", "true") == "true",
+        "id": given_attributes.get("id", "").removeprefix("0x"),
+        "extractable": given_attributes.get("extractable", "true") == "true",
     }
 
 
 def _create_secret_key(
-    session: ToolSession, asked: ParsedCommand, wanted: Mapping[str, object], usual: Mapping[str, str]
+    session: ToolSession, asked: ParsedCommand, key_request: Mapping[str, object], default_attributes: Mapping[str, str]
 ) -> Data:
     cluster = _connect(session, asked)
-    given = attributes(asked.many("attributes"))
-    full = {**dict.fromkeys(_USES, "false"), **_SENSITIVE, **usual, **changeable(given)}
-    wanted = {
-        **wanted,
-        **quorum_values(asked),
-        **description(asked.text("label"), given),
-        "attributes": {"secret-key": full},
+    given_attributes = attributes(asked.many("attributes"))
+    all_attributes = {
+        **dict.fromkeys(_USES, "false"),
+        **_SENSITIVE,
+        **default_attributes,
+        **changeable(given_attributes),
     }
-    return {"key": create_keys(session, cluster, wanted, asked.many("share-crypto-users"))["secret-key"]}
+    key_request = {
+        **key_request,
+        **quorum_values(asked),
+        **description(asked.text("label"), given_attributes),
+        "attributes": {"secret-key": all_attributes},
+    }
+    return {"key": create_keys(session, cluster, key_request, asked.many("share-crypto-users"))["secret-key"]}
 
 
-def _create_pair(session: ToolSession, asked: ParsedCommand, wanted: Mapping[str, object]) -> Data:
+def _create_pair(session: ToolSession, asked: ParsedCommand, key_request: Mapping[str, object]) -> Data:
     cluster = _connect(session, asked)
     public, private = (attributes(asked.many(f"{half}-attributes")) for half in ("public", "private"))
-    halves = {
+    attributes_by_class = {
         "public-key": {**dict.fromkeys(_USES, "false"), "label": asked.text("public-label"), **public},
         "private-key": {**dict.fromkeys(_USES, "false"), **_SENSITIVE, **changeable(private)},
     }
-    wanted = {
-        **wanted,
+    key_request = {
+        **key_request,
         **quorum_values(asked),
         **description(asked.text("private-label"), private),
-        "attributes": halves,
+        "attributes": attributes_by_class,
     }
-    found = create_keys(session, cluster, wanted, asked.many("share-crypto-users"))
-    return {"public_key": found["public-key"], "private_key": found["private-key"]}
+    new_keys = create_keys(session, cluster, key_request, asked.many("share-crypto-users"))
+    return {"public_key": new_keys["public-key"], "private_key": new_keys["private-key"]}
 
 
 def quorum_values(asked: ParsedCommand) -> dict[str, list[int]]:
-    """The values to manage and to use a new key: both or none, and at most the number of its users."""
-    typed = [asked.text(name) for name in sorted(asked.values) if name.endswith("quorum-value")]
-    if not typed:
+    """Return a new key's quorum values for managing and using it, as arguments for the request.
+
+    Both options or neither must be given, and neither may exceed 8 or the number of the key's users.
+    """
+    option_values = [asked.text(name) for name in sorted(asked.values) if name.endswith("quorum-value")]
+    if not option_values:
         return {}
-    values = [int(each) if each.isdecimal() else 0 for each in typed]
+    values = [int(text) if text.isdecimal() else 0 for text in option_values]
     if len(values) != 2 or min(values) < 2:
         raise CommandError("The manage key and use key quorum values must be set to a value greater than 1")
     if max(values) > min(8, 1 + len(asked.many("share-crypto-users"))):
@@ -168,9 +179,9 @@ def quorum_values(asked: ParsedCommand) -> dict[str, list[int]]:
     return {"quorum": values}
 
 
-def changeable(given: Mapping[str, str]) -> dict[str, str]:
-    """The attributes that are set after the key is created, which excludes id and extractable."""
-    return {name: value for name, value in given.items() if name not in ("id", "extractable")}
+def changeable(given_attributes: Mapping[str, str]) -> dict[str, str]:
+    """Return the attributes without `id` and `extractable`, which are set when the key is created."""
+    return {name: value for name, value in given_attributes.items() if name not in ("id", "extractable")}
 
 
 def _connect(session: ToolSession, asked: ParsedCommand) -> ClusterConnections:
@@ -180,7 +191,7 @@ def _connect(session: ToolSession, asked: ParsedCommand) -> ClusterConnections:
 
 
 def existing_private_key(pkcs8: bytes, kind: str) -> dict[str, object]:
-    """The request for an existing private key."""
+    """Build the request that stores an unwrapped private key; `kind` is rsa-private or ec-private."""
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.serialization import load_der_private_key
 
@@ -195,8 +206,8 @@ def existing_private_key(pkcs8: bytes, kind: str) -> dict[str, object]:
     raise CommandError("Unwrapping failed")
 
 
-def _public_key(pem: bytes, kind: str) -> dict[str, object]:
-    """The request for an existing public key."""
+def _public_key_request(pem: bytes, kind: str) -> dict[str, object]:
+    """Build the request that imports a public key; `kind` is rsa-public or ec-public."""
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
 
@@ -205,8 +216,8 @@ def _public_key(pem: bytes, kind: str) -> dict[str, object]:
     except ValueError as error:
         raise CommandError("Failed to parse the PEM file") from error
     if isinstance(key, rsa.RSAPublicKey) and kind == "rsa-public":
-        challenges = key.public_numbers()
-        public = {"modulus": f"{challenges.n:x}", "exponent": f"{challenges.e:06x}"}
+        numbers = key.public_numbers()
+        public = {"modulus": f"{numbers.n:x}", "exponent": f"{numbers.e:06x}"}
         return {"kind": "rsa", "size": str(key.key_size), "public": public}
     if isinstance(key, ec.EllipticCurvePublicKey) and kind == "ec-public" and key.curve.name in _CURVES:
         point = key.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)

@@ -1,8 +1,11 @@
-"""The stand-in for hsmctl's agent with CloudHSM's PKCS#11 library: it passes the agent's requests on to an HSM.
+"""Stands in for hsmctl's agent and CloudHSM's PKCS#11 library on the lab's client host.
 
-Like the library it reads cloudhsm-pkcs11.cfg, has one slot for each cluster, connects from the client host, and logs in
-on every HSM. It tells neither which HSM answers nor how many keys other users have. For the client `local`,
-hsmctl runs it as `python -m hsmctl.lab.client.library LIBRARY`.
+The agent is the program that hsmctl starts to load a PKCS#11 library. The lab has no loadable library, so this module
+reads the agent's requests from standard input and forwards them to an emulated HSM. Like the real library, it reads
+cloudhsm-pkcs11.cfg, has one slot for each cluster, connects from the client host, and logs in on every HSM. It reveals
+neither which HSM answers nor how many keys other users have.
+
+For the client `local`, hsmctl runs it as `python -m hsmctl.lab.client.library LIBRARY`.
 """
 
 from __future__ import annotations
@@ -33,7 +36,12 @@ _CONNECT_SECONDS = 5.0
 
 
 def stand_in(root: Path, header: Mapping[str, Any]) -> None:
-    """Skip the agent's source code, and answer its requests until standard input ends."""
+    """Act as the agent: skip its source code on standard input, then answer requests until the input ends.
+
+    Args:
+        root: The folder of the emulated SDK installation.
+        header: The first line that hsmctl sends to the agent, parsed.
+    """
     limit_lifetime(header["seconds"])
     os.environ.update(header["environment"])
     sys.stdin.buffer.read(sum(size for _, size in header["sources"]))
@@ -101,10 +109,10 @@ class _Library:
             raise Refused("CKR_GENERAL_ERROR", "C_Initialize failed") from error
 
     def _log_in(self, args: Mapping[str, Any]) -> Mapping[str, object]:
-        """Log in. A wrong password counts on the first HSM only."""
-        wanted = args["token"]
-        slots = [slot for slot in self._slots if wanted.get("slot", slot) == slot]
-        if wanted.get("label", _LABEL) != _LABEL:
+        """Log in on every HSM of the selected slot. A wrong password counts on the first HSM only."""
+        token_selector = args["token"]
+        slots = [slot for slot in self._slots if token_selector.get("slot", slot) == slot]
+        if token_selector.get("label", _LABEL) != _LABEL:
             slots = []
         if len(slots) != 1:
             labels = ", ".join(f"{_LABEL} (slot {slot})" for slot in self._slots)

@@ -1,6 +1,9 @@
-"""Mutual TLS commands of the emulated cloudhsm-cli (cloudhsm_cli-cluster-mtls and its pages).
+"""The `cluster mtls` commands of the lab's emulated cloudhsm-cli: trust anchors and enforcement.
 
-If some HSMs already have a trust anchor, registering it fails with a message, but still adds it to the other HSMs; this
+`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
+the result as the `data` of the JSON answer (user guide, cloudhsm_cli-cluster-mtls and its pages).
+
+If some HSMs already have a trust anchor, registering it fails with a message but still adds it to the other HSMs, as
 was observed on real clusters. Only the list shows the result.
 """
 
@@ -22,26 +25,26 @@ EXISTS = "Invalid Certificate: Trust anchor already exists."
 
 def register(session: ToolSession, asked: ParsedCommand) -> Data:
     """Register a trust anchor on every HSM that does not have it."""
-    certificate = _certificate(session.read_file(asked.many("path")[0]))
+    certificate = _validate_certificate(session.read_file(asked.many("path")[0]))
     cluster = session.connect_logged_in(asked)
-    listed = _list_anchors(cluster)
-    if any(each["certificate"] == certificate and each["cluster-coverage"] == "full" for each in listed):
+    anchors = _list_anchors(cluster)
+    if any(anchor["certificate"] == certificate and anchor["cluster-coverage"] == "full" for anchor in anchors):
         raise CommandError(EXISTS)
-    args = {"certificate": certificate, "reference": _reference(listed, certificate), **session.approval(asked)}
+    args = {"certificate": certificate, "reference": _choose_reference(anchors, certificate), **session.approval(asked)}
     if cluster.change("anchor register", args, settled="installed"):
         raise CommandError(INSTALLED)
-    return {"trust_anchor": next(each for each in _list_anchors(cluster) if each["certificate"] == certificate)}
+    return {"trust_anchor": next(anchor for anchor in _list_anchors(cluster) if anchor["certificate"] == certificate)}
 
 
 def deregister(session: ToolSession, asked: ParsedCommand) -> Data:
     """Remove trust anchors by their references."""
     cluster = session.connect_logged_in(asked)
     for reference in asked.many("certificate-reference"):
-        if reference not in [each["certificate-reference"] for each in _list_anchors(cluster)]:
+        if reference not in [anchor["certificate-reference"] for anchor in _list_anchors(cluster)]:
             raise CommandError(f"Trust anchor with reference {reference} not found")
         cluster.change("anchor deregister", {"reference": int(reference, 16), **session.approval(asked)})
-    shown = ", ".join(asked.many("certificate-reference"))
-    return {"message": f"Trust anchor with reference {shown} deregistered successfully"}
+    references = ", ".join(asked.many("certificate-reference"))
+    return {"message": f"Trust anchor with reference {references} deregistered successfully"}
 
 
 def list_anchors(session: ToolSession, asked: ParsedCommand) -> Data:
@@ -53,7 +56,7 @@ def show_enforcement(session: ToolSession, asked: ParsedCommand) -> Data:
     """Show whether client certificates are enforced."""
     return {
         "mtls-enforcement-level": common_value(
-            [each["level"] for each in session.connect_logged_in(asked).ask_all("enforcement")]
+            [answer["level"] for answer in session.connect_logged_in(asked).ask_all("enforcement")]
         )
     }
 
@@ -66,29 +69,30 @@ def set_enforcement(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def _list_anchors(cluster: ClusterConnections) -> list[dict[str, Any]]:
+    """Merge the trust anchors of all connected HSMs into the printed list, with their coverage."""
     answers = cluster.ask_all("anchors")
-    found: dict[str, list[Mapping[str, Any]]] = {}
+    copies_by_certificate: dict[str, list[Mapping[str, Any]]] = {}
     for answer in answers:
         for anchor in answer["anchors"]:
-            found.setdefault(anchor["certificate"], []).append(anchor)
+            copies_by_certificate.setdefault(anchor["certificate"], []).append(anchor)
     return [
         {
-            "certificate-reference": f"0x{min(each['reference'] for each in there):02x}",
+            "certificate-reference": f"0x{min(copy['reference'] for copy in copies):02x}",
             "certificate": certificate,
-            "cluster-coverage": coverage(len(there), len(answers)),
+            "cluster-coverage": coverage(len(copies), len(answers)),
         }
-        for certificate, there in found.items()
+        for certificate, copies in copies_by_certificate.items()
     ]
 
 
-def _reference(listed: list[dict[str, Any]], certificate: str) -> int:
+def _choose_reference(anchors: list[dict[str, Any]], certificate: str) -> int:
     """The reference of the certificate if an HSM has it, else the lowest number that is free on all HSMs."""
-    known = {each["certificate"]: int(each["certificate-reference"], 16) for each in listed}
-    free = (number for number in range(1, len(known) + 2) if number not in known.values())
-    return known.get(certificate) or next(free)
+    references = {anchor["certificate"]: int(anchor["certificate-reference"], 16) for anchor in anchors}
+    free = (number for number in range(1, len(references) + 2) if number not in references.values())
+    return references.get(certificate) or next(free)
 
 
-def _certificate(pem: bytes) -> str:
+def _validate_certificate(pem: bytes) -> str:
     """Check a PEM certificate or chain and return it without surrounding text."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
@@ -100,7 +104,7 @@ def _certificate(pem: bytes) -> str:
         raise CommandError("Invalid Certificate: Failed to parse certificate") from error
     for certificate in chain:
         key = certificate.public_key()
-        strong = isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS
-        if not strong and not (isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES):
+        is_supported_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS
+        if not is_supported_rsa and not (isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES):
             raise CommandError("Invalid Certificate: Unsupported key type")
-    return b"".join(each.public_bytes(Encoding.PEM) for each in chain).decode()
+    return b"".join(chain_member.public_bytes(Encoding.PEM) for chain_member in chain).decode()

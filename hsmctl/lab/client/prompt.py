@@ -24,7 +24,9 @@ class Prompt:
     """Asks questions on standard output and reads answers from standard input."""
 
     typed: TextIO
+    """The stream from which answers are read."""
     shown: TextIO
+    """The stream to which questions are written."""
 
     def password(self, question: str = "Enter password:") -> str:
         """Ask for a password.
@@ -62,21 +64,21 @@ class Prompt:
 
 
 @contextmanager
-def _no_echo(typed: TextIO) -> Iterator[None]:
+def _no_echo(stream: TextIO) -> Iterator[None]:
     """Turn off the terminal's echo, except for line ends; does nothing if input is not a terminal."""
-    if not typed.isatty():
+    if not stream.isatty():
         yield
         return
-    before = termios.tcgetattr(typed.fileno())
-    quiet = list(before)
-    quiet[_LFLAG] = before[_LFLAG] & ~termios.ECHO | termios.ECHONL
-    termios.tcsetattr(typed.fileno(), termios.TCSANOW, quiet)  # TCSANOW keeps input that was typed early
+    original_settings = termios.tcgetattr(stream.fileno())
+    quiet_settings = list(original_settings)
+    quiet_settings[_LFLAG] = original_settings[_LFLAG] & ~termios.ECHO | termios.ECHONL
+    termios.tcsetattr(stream.fileno(), termios.TCSANOW, quiet_settings)  # TCSANOW keeps input that was typed early
     try:
         yield
     finally:
-        termios.tcsetattr(typed.fileno(), termios.TCSANOW, before)
+        termios.tcsetattr(stream.fileno(), termios.TCSANOW, original_settings)
 
 
 def standard() -> Prompt:
-    """A prompt on standard input and output."""
+    """Return a prompter that uses standard input and output."""
     return Prompt(sys.stdin, sys.stdout)

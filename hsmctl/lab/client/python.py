@@ -1,7 +1,8 @@
-"""What the Python of a lab's client host runs instead of hsmctl's agent: `python -m … LIBRARY PYTHON WORDS…`.
+"""Intercepts the start of hsmctl's agent on a lab's client host: `python -m … LIBRARY PYTHON WORDS…`.
 
-The lab compiles nothing, so its libcloudhsm_pkcs11.so cannot be loaded. If the agent is asked to load it, the stand-in
-of `library` answers. For every other library the agent runs as it was sent, in the machine's own Python.
+The agent is the Python program that hsmctl sends to a host to load a PKCS#11 library. The lab compiles nothing, so its
+libcloudhsm_pkcs11.so (LIBRARY) cannot be loaded. If the agent is asked to load that file, the stand-in in `library.py`
+answers instead. For every other library, the agent runs as it was sent, in the machine's own PYTHON.
 """
 
 from __future__ import annotations
@@ -13,7 +14,13 @@ from pathlib import Path
 
 
 def main(library: str, python: str, *words: str) -> None:
-    """Read the agent's header, and become the stand-in or the agent."""
+    """Read the agent's header line, and run the stand-in or replace this process with the real agent.
+
+    The header is already consumed by then, so the real agent gets it through a pipe.
+
+    Args:
+        words: Python's arguments; the last is the agent's boot code.
+    """
     header_line = os.fdopen(0, "rb", buffering=0, closefd=False).readline()
     if not header_line:
         return

@@ -1,4 +1,9 @@
-"""Quorum commands of the emulated cloudhsm-cli (cloudhsm_cli-qm-token and its pages)."""
+"""The `quorum token-sign` commands of the lab's emulated cloudhsm-cli.
+
+`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
+the result as the `data` of the JSON answer (user guide, cloudhsm_cli-qm-token and its pages). A quorum token consists
+of one random value from each connected HSM. It is written to a file, to which the approvers add their signatures.
+"""
 
 from __future__ import annotations
 
@@ -13,25 +18,25 @@ from hsmctl.lab.client.key_commands import select_key
 from hsmctl.lab.client.release import KEY_QUORUM
 from hsmctl.lab.client.session import ToolSession, approval_data, token_file
 
-_OPENED = ("user", "quorum", "cluster")
+_ADMIN_SERVICES = ("user", "quorum", "cluster")
 
 
 def generate(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Get a number from every HSM and write the token file, which approvers or the registering user sign."""
+    """Get a random value from every HSM, and write the token file for approvers or a registering user."""
     cluster = session.connect_logged_in(asked)
-    login_of = session.login_of(cluster)
-    if login_of is None:
+    credentials = session.login_of(cluster)
+    if credentials is None:
         raise CommandError("You must be logged in to run this command")
     service = asked.text("service")
     path = asked.text("token")
     if service == "registration":
-        session.write_file(path, token_file(cluster.challenge(login_of.username), with_data=True))
-    elif service in _OPENED:
+        session.write_file(path, token_file(cluster.challenge(credentials.username), with_data=True))
+    elif service in _ADMIN_SERVICES:
         challenges = [answer["number"] for answer in cluster.ask_all("token open", service=service)]
         session.write_file(path, _approval_file(service, approval_data(challenges)))
     else:
         reference = select_key(session, cluster, asked.many("filter"))
-        challenges = [each["number"] for each in cluster.ask_all("key token", service=service, reference=reference)]
+        challenges = [answer["number"] for answer in cluster.ask_all("key token", service=service, reference=reference)]
         session.write_file(path, _approval_file(service, approval_data(challenges), key_reference=reference))
     return {"path" if session.release >= KEY_QUORUM else "filepath": path}  # `filepath` in the guide of 2023
 
@@ -39,31 +44,38 @@ def generate(session: ToolSession, asked: ParsedCommand) -> Data:
 def list_tokens(session: ToolSession, asked: ParsedCommand) -> Data:
     """List the open tokens; HSMs do not know the number of approvals, which are only in the token files."""
     answers = session.connect_logged_in(asked).ask_all("tokens")
-    found: dict[tuple[str, str], list[dict[str, int]]] = {}
+    copies_by_token: dict[tuple[str, str], list[dict[str, int]]] = {}
     for answer in answers:
         for token in answer["tokens"]:
-            found.setdefault((token["username"], token["service"]), []).append(token)
+            copies_by_token.setdefault((token["username"], token["service"]), []).append(token)
     return {
         "tokens": [
-            {"username": username, "service": service, "key-reference": each[0]["reference"], "minimum-token-count": 1}
-            if each[0].get("reference")
+            {
+                "username": username,
+                "service": service,
+                "key-reference": copies[0]["reference"],
+                "minimum-token-count": 1,
+            }
+            if copies[0].get("reference")
             else {
                 "username": username,
                 "service": service,
-                "approvals-required": common_value([token["required"] for token in each]),
+                "approvals-required": common_value([token["required"] for token in copies]),
                 "number-of-approvals": 0,
-                "token-timeout-seconds": min(token["seconds"] for token in each),
-                "cluster-coverage": coverage(len(each), len(answers)),
+                "token-timeout-seconds": min(token["seconds"] for token in copies),
+                "cluster-coverage": coverage(len(copies), len(answers)),
             }
-            for (username, service), each in found.items()
+            for (username, service), copies in copies_by_token.items()
         ]
     }
 
 
 def list_values(session: ToolSession, asked: ParsedCommand) -> Data:
     """List the quorum value of each service."""
-    found = [answer["values"] for answer in session.cluster(asked).ask_all("quorum values")]
-    return {service: common_value([each[service] for each in found]) for service in found[0]}
+    values_per_hsm = [answer["values"] for answer in session.cluster(asked).ask_all("quorum values")]
+    return {
+        service: common_value([hsm_values[service] for hsm_values in values_per_hsm]) for service in values_per_hsm[0]
+    }
 
 
 def set_value(session: ToolSession, asked: ParsedCommand) -> Data:
@@ -95,8 +107,11 @@ def set_timeout(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def _approval_file(service: str, data: bytes, **key: str) -> bytes:
-    """The token file for approvers; its token is the digest of the approval data (user guide, quorum token file)."""
-    read_json = {
+    """Build the token file for approvers, whose `token` is the digest of the approval data.
+
+    The format is that of the user guide (quorum token file).
+    """
+    document = {
         "version": "2.0",
         "service": service,
         **key,
@@ -104,4 +119,4 @@ def _approval_file(service: str, data: bytes, **key: str) -> bytes:
         "token": base64.b64encode(hashlib.sha256(data).digest()).decode(),
         "signatures": [],
     }
-    return json.dumps(read_json, indent=2).encode()
+    return json.dumps(document, indent=2).encode()

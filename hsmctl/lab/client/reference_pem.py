@@ -1,6 +1,7 @@
-"""Reference PEM files: they look like private keys and name a key in the HSM (user guide, third-offload-linux-openssl).
+"""Builds the files of `key generate-file --encoding reference-pem` for the lab's emulated cloudhsm-cli.
 
-Web servers insist on a key file, so they get one with the real public part and the key-reference instead of the
+Such a file looks like a private key but only names a key in the HSM (user guide, third-offload-linux-openssl). Web
+servers insist on a key file, so they get one with the real public part, and with the key reference in place of the
 private number. UNCONFIRMED: where AWS's own files hold the reference.
 """
 
@@ -22,7 +23,7 @@ _CONTEXT = 0xA0
 
 
 def reference_pem(public: bytes, reference: str) -> bytes:
-    """The file for a key pair, from its public key in PEM and its key-reference."""
+    """Build the reference file for a key pair, from its public key in PEM and its key reference."""
     key = load_pem_public_key(public)
     number = int(reference, 16)
     if isinstance(key, RSAPublicKey):
@@ -31,15 +32,15 @@ def reference_pem(public: bytes, reference: str) -> bytes:
         return _pem("RSA PRIVATE KEY", _der(_SEQUENCE, b"".join(map(_integer, parts))))
     if isinstance(key, EllipticCurvePublicKey):
         size = (key.curve.key_size + 7) // 8
-        curve = _curve(key)
+        curve = _curve_oid(key)
         point = key.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
         value = _integer(1) + _der(_OCTETS, number.to_bytes(size, "big")) + _der(_CONTEXT, curve)
         return _pem("EC PRIVATE KEY", _der(_SEQUENCE, value + _der(_CONTEXT + 1, _der(0x03, b"\0" + point))))
     raise CommandError("Invalid encoding for this key type")  # UNCONFIRMED wording
 
 
-def _curve(key: EllipticCurvePublicKey) -> bytes:
-    """The curve's object identifier, which follows the one for `EC key` in every public key (RFC 5480)."""
+def _curve_oid(key: EllipticCurvePublicKey) -> bytes:
+    """Return the curve's DER object identifier, which follows id-ecPublicKey in a public key (RFC 5480)."""
     encoded = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     start = encoded.index(b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01") + 9
     return encoded[start : start + 2 + encoded[start + 1]]

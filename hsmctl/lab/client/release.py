@@ -1,4 +1,8 @@
-"""What older releases of cloudhsm-cli leave out of their answers."""
+"""Lets the lab's emulated cloudhsm-cli answer like an older release of Client SDK 5.
+
+The handlers build the answer of the newest release, and `as_printed_by` removes the JSON members that the emulated
+release does not have yet. A release is a tuple of numbers, such as `(5, 16)`.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +16,14 @@ QUORUM = (5, 8)
 KEY_QUORUM = (5, 16)
 """The releases that brought quorums for users and for keys. UNCONFIRMED: the second one."""
 _SINCE: Mapping[str, Release] = {"quorum": QUORUM, "key-quorum-values": KEY_QUORUM}
-"""The first release with a member of an answer."""
+"""For each JSON member that older releases lack, the first release that has it."""
 
 
 def as_printed_by(release: Release, data: object) -> object:
-    """An answer without the members that a release does not have."""
+    """Return an answer without the members that this release does not have."""
     if isinstance(data, Mapping):
-        known = {name: value for name, value in data.items() if release >= _SINCE.get(name, release)}
-        return {name: as_printed_by(release, value) for name, value in known.items()}
+        supported = {name: value for name, value in data.items() if release >= _SINCE.get(name, release)}
+        return {name: as_printed_by(release, value) for name, value in supported.items()}
     if isinstance(data, list):
         return [as_printed_by(release, item) for item in data]
     return data

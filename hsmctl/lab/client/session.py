@@ -1,7 +1,9 @@
-"""One run of the emulated cloudhsm-cli: its connections, logins and files.
+"""The state of one run of the lab's emulated cloudhsm-cli: its connections, logins and files.
 
-In single-command mode, credentials come from CLOUDHSM_ROLE and CLOUDHSM_PIN, and connections end with the command. An
-interactive session keeps its connections, and so its logins and quorum tokens (user guide, cloudhsm_cli-modes).
+Every command handler gets the `ToolSession`. In single-command mode, credentials come from CLOUDHSM_ROLE and
+CLOUDHSM_PIN, and connections end with the command. An interactive session keeps its connections, and so its logins and
+quorum tokens (user guide, cloudhsm_cli-modes). Where AWS does not document the real tool's behavior, the file
+`lab.json` selects one of several variants.
 """
 
 from __future__ import annotations
@@ -45,6 +47,7 @@ class ToolSession:
     """How many logins were tried."""
     _connected: dict[str, ClusterConnections] = field(default_factory=dict)
     _who: dict[str, ToolCredentials] = field(default_factory=dict)
+    """The credentials of the current logins, by cluster id."""
 
     def cluster(self, asked: ParsedCommand) -> ClusterConnections:
         """Connect to the cluster that a command names.
@@ -64,12 +67,12 @@ class ToolSession:
         file = self.environ.get("CLOUDHSM_CONFIG_FILENAME") or self.installation.configuration("cli")
         if self._settings.get("fixed_configuration"):
             file = self.installation.configuration("cli")
-        wanted = select_cluster(read(Path(file)), cluster_id or self.cluster_id)
-        name = wanted.cluster_id or ""
+        cluster_entry = select_cluster(read(Path(file)), cluster_id or self.cluster_id)
+        name = cluster_entry.cluster_id or ""
         if name in self._connected and not self._connected[name].hsms:
             self.forget(name)
         if name not in self._connected:
-            self._connected[name] = ClusterConnections(wanted, self.dial, CONNECT_SECONDS)
+            self._connected[name] = ClusterConnections(cluster_entry, self.dial, CONNECT_SECONDS)
             _log.info("Connected to %d HSMs", len(self._connected[name].hsms))
         if self._connected[name].missing and self.members_missing == "fail":
             raise SetupError("Failed to connect to all HSMs of the cluster")
@@ -77,7 +80,7 @@ class ToolSession:
             threading.Event().wait()
         return self._connected[name]
 
-    def connect_logged_in(self, asked: ParsedCommand) -> ClusterConnections:
+    def connect_logged_in(self, parsed: ParsedCommand) -> ClusterConnections:
         """Connect to the cluster that a command names and log in with the credentials in the environment.
 
         An interactive session uses its own login instead.
@@ -86,7 +89,7 @@ class ToolSession:
             SetupError: none of its HSMs can be reached.
             CommandError: the login is refused.
         """
-        return self.log_in_from_environment(asked.text("cluster-id"), "")
+        return self.log_in_from_environment(parsed.text("cluster-id"), "")
 
     def log_in_from_environment(self, cluster_id: str, prefix: str) -> ClusterConnections:
         """Connect to a cluster and log in with the environment variables that have this prefix.
@@ -96,17 +99,21 @@ class ToolSession:
             CommandError: the login is refused.
         """
         cluster = self.connect(cluster_id)
-        if not self.interactive and self.login_of(cluster) is None and (login_of := self._from_environment(prefix)):
-            self.log_in(cluster, login_of)
+        if (
+            not self.interactive
+            and self.login_of(cluster) is None
+            and (credentials := self._credentials_from_environment(prefix))
+        ):
+            self.log_in(cluster, credentials)
         return cluster
 
-    def log_in(self, cluster: ClusterConnections, login_of: ToolCredentials) -> None:
+    def log_in(self, cluster: ClusterConnections, credentials: ToolCredentials) -> None:
         """Log in to a cluster."""
         if self.login_of(cluster):
             raise CommandError("A user is already logged in. Please logout first")
         self.logins += 1
-        cluster.login(login_of)
-        self._who[cluster.cluster.cluster_id or ""] = login_of
+        cluster.login(credentials)
+        self._who[cluster.cluster.cluster_id or ""] = credentials
 
     def log_out(self, cluster: ClusterConnections) -> None:
         """Log out."""
@@ -135,19 +142,19 @@ class ToolSession:
         """
         if not asked.typed("approval"):
             return {}
-        read_json = self.read_json(asked.text("approval"))
-        approval = {"data": read_json.get("approval_data"), "signatures": read_json.get("signatures")}
+        token_document = self.read_json(asked.text("approval"))
+        approval = {"data": token_document.get("approval_data"), "signatures": token_document.get("signatures")}
         return {"approval": approval}
 
     def read_json(self, path: str) -> dict[str, Any]:
         """Read a JSON object from a file."""
         try:
-            found = json.loads(self.read_file(path))
+            document = json.loads(self.read_file(path))
         except ValueError as error:
             raise CommandError(f"Failed to parse token file {path}: {error}") from error
-        if not isinstance(found, dict):
+        if not isinstance(document, dict):
             raise CommandError(f"Failed to parse token file {path}")
-        return found
+        return document
 
     def read_file(self, path: str) -> bytes:
         """Read a file."""
@@ -170,7 +177,10 @@ class ToolSession:
 
     @property
     def strict_list(self) -> str:
-        """Return whether a key on one of several HSMs fails `key list` (UNCONFIRMED), `named` or `unnamed`."""
+        """Whether `key list` fails for a key that only one of several HSMs has (UNCONFIRMED).
+
+        Empty means that it does not. With `named` the error names the key, and with `unnamed` it does not.
+        """
         return str(self._settings.get("strict_list", ""))
 
     @property
@@ -192,7 +202,7 @@ class ToolSession:
 
     @property
     def largest_page(self) -> int:
-        """Return the most keys that `key list` accepts for a page, which AWS does not document; 0 for any number."""
+        """The largest `--max-items` that `key list` accepts, which AWS does not document; 0 for no limit."""
         return int(self._settings.get("largest_page", 0))
 
     @property
@@ -207,7 +217,7 @@ class ToolSession:
         settings: dict[str, Any] = json.loads(path.read_text()) if path.exists() else {}
         return settings
 
-    def _from_environment(self, prefix: str) -> ToolCredentials | None:
+    def _credentials_from_environment(self, prefix: str) -> ToolCredentials | None:
         role, pin = (self.environ.get(f"{prefix}CLOUDHSM_{name}") for name in ("ROLE", "PIN"))
         if not (role and pin):
             return None
@@ -223,12 +233,12 @@ def token_file(challenges: Sequence[Challenge], *, with_data: bool = False) -> b
     The file for a registration also has the data of which each challenge is the digest.
     """
     tokens = [
-        {**({"approval_data": each.data} if with_data else {}), "unsigned": each.number, "signed": ""}
-        for each in challenges
+        {**({"approval_data": challenge.data} if with_data else {}), "unsigned": challenge.number, "signed": ""}
+        for challenge in challenges
     ]
     return json.dumps({"version": "2.0", "tokens": tokens}, indent=2).encode()
 
 
 def approval_data(challenges: list[str]) -> bytes:
-    """Return the approval data of a quorum token: the numbers of all HSMs in sequence."""
+    """Return the approval data of a quorum token: the random values of all HSMs, concatenated."""
     return b"".join(map(base64.b64decode, challenges))

@@ -1,7 +1,8 @@
-"""Install the software of the lab's client host: a folder like /opt/cloudhsm with the emulated tools, and an AWS role.
+"""Installs the emulated Client SDK on a lab's client host: a folder like /opt/cloudhsm, and an AWS role.
 
-The tools are Python modules with small launcher scripts, so they can be run by path, locally and over SSH. An existing
-configuration is kept, because the operator may have changed it.
+The tools are Python modules behind small launcher scripts, so hsmctl can run them by path, locally and over SSH. The
+PKCS#11 library is only a placeholder file; scripts in front of the host's Pythons redirect hsmctl's agent, which would
+load it, to `python.py`. An existing configuration is kept, because the operator may have changed it.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from hsmctl.lab.folder import write_private
 
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 PYTHON_FOLDER = "usr/bin"
-"""Below the folder of a host; its logins search it before SYSTEM_PATH."""
+"""The folder of the Python scripts, relative to a host's folder. It precedes SYSTEM_PATH in PATH."""
 _PROGRAM_MODE = 0o700
 _PUBLIC_MODE = 0o644
 """The certificate must be readable by every process that loads the library."""
@@ -38,13 +39,15 @@ _PUBLIC_MODE = 0o644
 def install(folder: Path) -> Installation:
     """Install the tools below the client host's folder; launcher scripts are always replaced."""
     installation = Installation.below(folder)
-    for each in (installation.bin, installation.etc, installation.run):
-        each.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for subfolder in (installation.bin, installation.etc, installation.run):
+        subfolder.mkdir(mode=0o700, parents=True, exist_ok=True)
     root = str(installation.root)
-    role = _role(folder)
-    _launcher(installation.bin / "cloudhsm-cli", "", "hsmctl.lab.client.cloudhsm_cli", root)
+    role_exports = _role_exports(folder)
+    _write_launcher(installation.bin / "cloudhsm-cli", "", "hsmctl.lab.client.cloudhsm_cli", root)
     for component in COMPONENTS:
-        _launcher(installation.bin / f"configure-{component}", role, "hsmctl.lab.client.configure", root, component)
+        _write_launcher(
+            installation.bin / f"configure-{component}", role_exports, "hsmctl.lab.client.configure", root, component
+        )
         if not installation.configuration(component).exists():
             write(installation.configuration(component), unconfigured(installation, component))
     _install_library(installation, folder / PYTHON_FOLDER)
@@ -52,7 +55,7 @@ def install(folder: Path) -> Installation:
 
 
 def _install_library(installation: Installation, python_folder: Path) -> None:
-    """Write a placeholder for the PKCS#11 library, and put a script that knows it before each Python of the machine."""
+    """Write the library's placeholder, and a script for each Python that intercepts hsmctl's agent."""
     note = f"{LAB_PLACEHOLDER} Only the Pythons in {python_folder} can use it: remove the client's setting python\n"
     write_private(installation.library, note.encode())
     pythons = {}
@@ -62,13 +65,16 @@ def _install_library(installation: Installation, python_folder: Path) -> None:
     pythons["python3"] = sys.executable  # it has python-pkcs11, as a host has after `client fix`
     for name, python in pythons.items():
         unless_agent = f'[ "$4" = {shlex.quote(BOOT)} ] || exec {shlex.quote(python)} "$@"\n'
-        _launcher(python_folder / name, unless_agent, "hsmctl.lab.client.python", str(installation.library), python)
+        _write_launcher(
+            python_folder / name, unless_agent, "hsmctl.lab.client.python", str(installation.library), python
+        )
 
 
 def configure(installation: Installation, cluster_id: str, addresses: Sequence[str], authority: bytes) -> None:
-    """Configure the HSM addresses and the CA for every component that is not configured yet.
+    """Set the HSM addresses and the CA certificate `authority` for every unconfigured component.
 
-    Once for a lab, the library's optional features are turned on and, with one HSM, the key availability check off.
+    The first call in a lab also enables the library's optional features and, if there is only one HSM, disables the key
+    availability check.
     """
     library = read(installation.configuration("pkcs11"))["clusters"][0]["cluster"]
     first_time = CERTIFICATE_STORAGE not in library.get("options", {})
@@ -78,7 +84,7 @@ def configure(installation: Installation, cluster_id: str, addresses: Sequence[s
     for component in COMPONENTS:
         document = read(installation.configuration(component))
         entry = document["clusters"][0]["cluster"]
-        is_new = [each["hostname"] for each in entry["servers"]] == [UNCONFIGURED]
+        is_new = [server["hostname"] for server in entry["servers"]] == [UNCONFIGURED]
         if is_new:
             entry |= {"cluster_id": cluster_id, "servers": server_entries(addresses)}
         if first_time and len(addresses) == 1:
@@ -97,7 +103,7 @@ def write_role(folder: Path, region: str, endpoint_url: str, access_key_id: str,
     write_private(folder / "role" / "credentials", credentials.encode())
 
 
-def _role(folder: Path) -> str:
+def _role_exports(folder: Path) -> str:
     """Return the shell commands that select the host's AWS role, unless the caller has set another one."""
     names = {"AWS_CONFIG_FILE": "config", "AWS_SHARED_CREDENTIALS_FILE": "credentials"}
     files = (f"{name}=${{{name}:-{shlex.quote(str(folder / 'role' / file))}}}" for name, file in names.items())
@@ -126,8 +132,9 @@ def unconfigured(installation: Installation, component: str) -> dict[str, object
     }
 
 
-def _launcher(path: Path, before: str, module: str, *words: str) -> None:
+def _write_launcher(path: Path, preamble: str, module: str, *words: str) -> None:
+    """Write a shell script that runs `preamble` and then the Python module with these arguments."""
     # -P: a folder called hsmctl in the working directory must not be imported instead of this installation.
     command = shlex.join((sys.executable, "-P", "-m", module, *words))
-    write_private(path, f'#!/bin/sh\n{before}exec {command} "$@"\n'.encode())
+    write_private(path, f'#!/bin/sh\n{preamble}exec {command} "$@"\n'.encode())
     path.chmod(_PROGRAM_MODE)

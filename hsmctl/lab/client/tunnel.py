@@ -1,6 +1,7 @@
-"""`python -m hsmctl.lab.client.tunnel HOST PORT FACTOR`: the ProxyCommand of a slow lab, in place of Session Manager.
+"""`python -m hsmctl.lab.client.tunnel HOST PORT FACTOR`: an SSH ProxyCommand as slow as Session Manager.
 
-It starts late, and then passes data between its standard streams and the host with a delay and at a limited rate.
+A lab that imitates AWS's delays puts it in front of its client hosts. It starts late, and then passes data between its
+standard streams and the host with latency and at a limited rate. FACTOR multiplies all delays.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def carry(read: Callable[[int], bytes], write: Callable[[bytes], None], profile:
 
 
 def _send(read: Callable[[int], bytes], in_transit: _InTransit, profile: SlowProfile) -> None:
-    """Put chunks in transit. Each waits until the link has carried the one before it."""
+    """Queue each chunk with its simulated arrival time, which depends on the chunks before it."""
     latency = profile.factor * TUNNEL_ROUND_TRIP_SECONDS / 2
     link_free_at = 0.0
     with suppress(OSError):

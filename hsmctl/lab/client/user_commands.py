@@ -1,4 +1,9 @@
-"""Commands of the emulated cloudhsm-cli for activation, login and users (cloudhsm_cli-user and its pages)."""
+"""The commands of the lab's emulated cloudhsm-cli for activation, login and user management.
+
+`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
+the result as the `data` of the JSON answer (user guide, cloudhsm_cli-user and its pages). Users are not replicated, so
+a change is sent to each connected HSM, and a listing shows `inconsistent` where the HSMs differ.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,7 @@ def login(session: ToolSession, asked: ParsedCommand) -> Data:
     username = asked.text("username").lower()
     role = asked.text("role")
     password = asked.text("password") or session.prompt.password()
-    tokens = _signed_tokens(session, cluster, asked) if asked.typed("mfa-token-sign") else []
+    tokens = _prompt_for_signed_tokens(session, cluster, asked) if asked.typed("mfa-token-sign") else []
     session.log_in(cluster, ToolCredentials(username, role, password, tokens))
     return {"username": username, "role": role}
 
@@ -50,9 +55,14 @@ def logout(session: ToolSession, asked: ParsedCommand) -> Data:
 def list_users(session: ToolSession, asked: ParsedCommand) -> Data:
     """List the users of all connected HSMs, and whether they are equal on each."""
     answers = session.cluster(asked).ask_all("users")
-    listed = [{user["username"]: user for user in answer["users"]} for answer in answers]
-    names = dict.fromkeys(name for each in listed for name in each)
-    return {"users": [_list_entry([each[name] for each in listed if name in each], len(listed)) for name in names]}
+    users_per_hsm = [{user["username"]: user for user in answer["users"]} for answer in answers]
+    names = dict.fromkeys(name for hsm_users in users_per_hsm for name in hsm_users)
+    return {
+        "users": [
+            _list_entry([hsm_users[name] for hsm_users in users_per_hsm if name in hsm_users], len(users_per_hsm))
+            for name in names
+        ]
+    }
 
 
 def create(session: ToolSession, asked: ParsedCommand) -> Data:
@@ -62,16 +72,16 @@ def create(session: ToolSession, asked: ParsedCommand) -> Data:
     """
     cluster = session.connect_logged_in(asked)
     password = asked.text("password") or session.prompt.new_password()
-    args = {**_user(asked), "password": password, **session.approval(asked)}
+    args = {**_user_arguments(asked), "password": password, **session.approval(asked)}
     cluster.change("user create", args, settled="exists")
-    return _user(asked)
+    return _user_arguments(asked)
 
 
 def delete(session: ToolSession, asked: ParsedCommand) -> Data:
     """Delete a user on every HSM that has it."""
-    args = {**_user(asked), **session.approval(asked)}
+    args = {**_user_arguments(asked), **session.approval(asked)}
     session.connect_logged_in(asked).change("user delete", args, settled="missing")
-    return _user(asked)
+    return _user_arguments(asked)
 
 
 def change_password(session: ToolSession, asked: ParsedCommand) -> Data:
@@ -79,14 +89,14 @@ def change_password(session: ToolSession, asked: ParsedCommand) -> Data:
     cluster = session.connect_logged_in(asked)
     password = asked.text("password") or session.prompt.new_password()
     args = {
-        **_user(asked),
+        **_user_arguments(asked),
         "password": password,
         "deregister_mfa": asked.typed("deregister-mfa"),
         "deregister_quorum": asked.typed("deregister-quorum"),
         **session.approval(asked),
     }
     cluster.change("user password", args)
-    return _user(asked)
+    return _user_arguments(asked)
 
 
 def change_mfa(session: ToolSession, asked: ParsedCommand) -> Data:
@@ -95,53 +105,57 @@ def change_mfa(session: ToolSession, asked: ParsedCommand) -> Data:
         raise CommandError("Either --token or --deregister must be provided")
     cluster = session.connect_logged_in(asked)
     password = asked.text("change-password") or session.prompt.new_password()
-    args = {**_user(asked), "password": password, "change_quorum": asked.typed("change-quorum")}
+    args = {**_user_arguments(asked), "password": password, "change_quorum": asked.typed("change-quorum")}
     args |= session.approval(asked)
     if asked.typed("deregister"):
         cluster.change("user mfa", args)
-        return _user(asked)
-    tokens = cluster.signed(_signed_tokens(session, cluster, asked))
+        return _user_arguments(asked)
+    tokens = cluster.signed(_prompt_for_signed_tokens(session, cluster, asked))
     key = session.read_file(session.prompt.path(KEY_PATH)).decode(errors="replace")
-    cluster.change("user mfa", lambda line: {**args, "public_key": key, **tokens(line)})
-    return _user(asked)
+    cluster.change("user mfa", lambda hsm: {**args, "public_key": key, **tokens(hsm)})
+    return _user_arguments(asked)
 
 
 def register_quorum(session: ToolSession, asked: ParsedCommand) -> Data:
     """Register the key with which the logged-in user signs approvals."""
     cluster = session.connect_logged_in(asked)
-    login_of = session.login_of(cluster)
-    if login_of is None:
+    credentials = session.login_of(cluster)
+    if credentials is None:
         raise CommandError("You must be logged in to run this command")
     key = session.read_file(asked.text("public-key")).decode(errors="replace")
     tokens = cluster.signed(session.read_json(asked.text("signed-token")).get("tokens") or ())
-    cluster.change("user quorum", lambda line: {"public_key": key, **tokens(line)})
-    return {"username": login_of.username, "role": login_of.role}
+    cluster.change("user quorum", lambda hsm: {"public_key": key, **tokens(hsm)})
+    return {"username": credentials.username, "role": credentials.role}
 
 
 def replicate(session: ToolSession, asked: ParsedCommand) -> Data:
     """Copy a user, with its credentials, to a clone of its cluster."""
     source = session.log_in_from_environment(asked.text("source-cluster-id"), "")
     destination = session.log_in_from_environment(asked.text("destination-cluster-id"), "DESTINATION_")
-    found = [answer["user"] for answer in source.ask_all("user read", **_user(asked))]
-    if common_value([_comparable(user) for user in found]) == INCONSISTENT:
+    source_copies = [answer["user"] for answer in source.ask_all("user read", **_user_arguments(asked))]
+    if common_value([_comparable_fields(user) for user in source_copies]) == INCONSISTENT:
         raise CommandError("Specified user is inconsistent across the cluster")
-    destination.change("user write", {"user": found[0], **session.approval(asked)})
+    destination.change("user write", {"user": source_copies[0], **session.approval(asked)})
     answers = destination.ask_all("users")
-    listed = [user for answer in answers for user in answer["users"] if user["username"] == found[0]["name"]]
-    return {"user": _list_entry(listed, len(answers)), "message": "Successfully replicated user"}
+    destination_copies = [
+        user for answer in answers for user in answer["users"] if user["username"] == source_copies[0]["name"]
+    ]
+    return {"user": _list_entry(destination_copies, len(answers)), "message": "Successfully replicated user"}
 
 
-def _comparable(user: Mapping[str, Any]) -> dict[str, object]:
+def _comparable_fields(user: Mapping[str, Any]) -> dict[str, object]:
     """The user without fields that always differ between HSMs: salted verifier and failed logins."""
     return {name: value for name, value in user.items() if name not in ("verifier", "failures")}
 
 
-def _user(asked: ParsedCommand) -> dict[str, object]:
+def _user_arguments(asked: ParsedCommand) -> dict[str, object]:
     """Name and role of the user in a command; names are in lower case."""
     return {"username": asked.text("username").lower(), "role": asked.text("role")}
 
 
-def _signed_tokens(session: ToolSession, cluster: ClusterConnections, asked: ParsedCommand) -> list[Mapping[str, str]]:
+def _prompt_for_signed_tokens(
+    session: ToolSession, cluster: ClusterConnections, asked: ParsedCommand
+) -> list[Mapping[str, str]]:
     """Write an unsigned token file, wait until it is signed, and return its entries."""
     unsigned = asked.text("token")
     if not unsigned:
@@ -151,20 +165,21 @@ def _signed_tokens(session: ToolSession, cluster: ClusterConnections, asked: Par
     return list(session.read_json(signed).get("tokens") or ())
 
 
-def _list_entry(found: Sequence[Mapping[str, Any]], of: int) -> dict[str, object]:
-    """One list entry from the answers of all HSMs that have the user; flags are strings."""
-    locked = common_value([user["locked"] for user in found])
+def _list_entry(copies: Sequence[Mapping[str, Any]], hsm_count: int) -> dict[str, object]:
+    """Merge a user's entries from the HSMs that have it into the printed entry, whose flags are strings."""
+    locked = common_value([user["locked"] for user in copies])
     return {
-        "username": found[0]["username"],
-        "role": common_value([user["role"] for user in found]),
+        "username": copies[0]["username"],
+        "role": common_value([user["role"] for user in copies]),
         "locked": locked if locked == INCONSISTENT else str(locked).lower(),
-        "mfa": _strategy([user["mfa"] for user in found]),
-        "quorum": _strategy([user["quorum"] for user in found]),
-        "cluster-coverage": coverage(len(found), of),
+        "mfa": _strategy_status([user["mfa"] for user in copies]),
+        "quorum": _strategy_status([user["quorum"] for user in copies]),
+        "cluster-coverage": coverage(len(copies), hsm_count),
     }
 
 
-def _strategy(registered: Sequence[bool]) -> list[dict[str, str]]:
+def _strategy_status(registered: Sequence[bool]) -> list[dict[str, str]]:
+    """Return the printed MFA or quorum status, from whether the user is registered on each HSM."""
     if not any(registered):
         return []
     return [{"strategy": "token-sign", "status": "enabled" if all(registered) else INCONSISTENT}]

@@ -127,7 +127,8 @@ def _check_approvals(hsm: Administration, client: ClientLogin, key: HsmKey, serv
     hsm.quorum.approve(client.user, service, args.get("approval"), hsm.users, _guarded_key(hsm, key, service))
 
 
-def _open_quorum_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Issue a quorum token for managing or using a key, and return its random value."""
     service = str(args["service"])
     with hsm.node.lock:
         key = _guarded_key(hsm, hsm.node.keyring.find(str(args["reference"]), client.user), service)
@@ -255,7 +256,7 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     return {"result": base64.b64encode(result).decode()}
 
 
-def _export_for_replication(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _read(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Export a key as it is stored, for a clone of this cluster (cloudhsm_cli-key-replicate)."""
     with hsm.node.lock:
         keyring = hsm.node.keyring
@@ -265,7 +266,7 @@ def _export_for_replication(hsm: Administration, client: ClientLogin, args: Argu
     return {"name": key.name, "file": file, "owner": key.owner, "shared": key.sharers, "family": _clone_family_id(hsm)}
 
 
-def _import_replicated_key(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Import a key from a clone of this cluster; only clones share the masking key."""
     if args["family"] != _clone_family_id(hsm):
         raise Refused("", "The clusters are not clones of each other")
@@ -303,10 +304,10 @@ OPERATIONS: Mapping[str, Operation] = {
     "key set": (USERS, _set_attribute),
     "key share": (_CRYPTO_USERS, _share),
     "key unshare": (_CRYPTO_USERS, _unshare),
-    "key token": (_CRYPTO_USERS, _open_quorum_token),
+    "key token": (_CRYPTO_USERS, _open_token),
     "key use": (_CRYPTO_USERS, _use),
-    "key read": (USERS, _export_for_replication),
-    "key write": (USERS, _import_replicated_key),
+    "key read": (USERS, _read),
+    "key write": (USERS, _write),
 }
 LISTING = "key list"
 """The operation that is answered in batches."""

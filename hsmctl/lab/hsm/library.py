@@ -247,15 +247,16 @@ class Library:
         self._generated_in = {key: owner for key, owner in self._generated_in.items() if owner != session}
         self._softhsm.call("C_CloseSession", session)
 
-    def _create(self, session: int, address: int, count: int, handle_address: int) -> None:
+    def _create(self, session: int, address: int, count: int, made: int) -> None:
+        """Emulate C_CreateObject; the new handle is written to the address `made`."""
         template = template_at(address, count)
         if Form.of(template).object_class == CERTIFICATE:
             self._check_certificate(session, template)
-            self._softhsm.call("C_CreateObject", session, template, handle_address)
-            self._log_certificate("CreateObject", words(handle_address)[0])
+            self._softhsm.call("C_CreateObject", session, template, made)
+            self._log_certificate("CreateObject", words(made)[0])
         else:
             template = self._complete_template(Call.CREATE, Form.of(template), template)
-            self._softhsm.call("C_CreateObject", session, template, handle_address)
+            self._softhsm.call("C_CreateObject", session, template, made)
 
     def _destroy(self, session: int, handle: int) -> None:
         if handle in self._foreign_public_keys.get(self._slots.get(session, 0), ()):
@@ -357,39 +358,49 @@ class Library:
         own_keys = by_value(session) if foreign_keys else {}
         return [handle for key, handle in foreign_keys.items() if key not in own_keys]
 
-    def _search(self, session: int, address: int, max_count: int, count_address: int) -> None:
-        page = self._search_results[session][:max_count]
-        self._search_results[session] = self._search_results[session][max_count:]
+    def _search(self, session: int, address: int, most: int, count: int) -> None:
+        """Emulate C_FindObjects: write up to `most` handles to `address`, and their number to `count`."""
+        page = self._search_results[session][:most]
+        self._search_results[session] = self._search_results[session][most:]
         words(address, len(page))[:] = [*page]
-        words(count_address)[0] = len(page)
+        words(count)[0] = len(page)
 
     def _end_search(self, session: int) -> None:
         self._search_results.pop(session, None)
 
-    def _generate(self, session: int, mechanism: int, address: int, count: int, handle_address: int) -> None:
+    def _generate(self, session: int, mechanism: int, address: int, count: int, made: int) -> None:
+        """Emulate C_GenerateKey; the new handle is written to the address `made`."""
         form = Form(SECRET, _generated_type(mechanism))
         template = self._complete_template(Call.GENERATE, form, template_at(address, count))
-        self._softhsm.call("C_GenerateKey", session, mechanism, template, handle_address)
-        self._count_generated(session, template, handle_address)
+        self._softhsm.call("C_GenerateKey", session, mechanism, template, made)
+        self._count_generated(session, template, made)
 
     def _generate_pair(
         self,
         session: int,
         mechanism: int,
-        public_address: int,
-        public_count: int,
-        private_address: int,
-        private_count: int,
-        public_handle_address: int,
-        private_handle_address: int,
+        public: int,
+        publics: int,
+        private: int,
+        privates: int,
+        one: int,
+        other: int,
     ) -> None:
+        """Emulate C_GenerateKeyPair.
+
+        Args:
+            public: The address of the public key's template.
+            publics: The number of attributes in that template.
+            private: The address of the private key's template.
+            privates: The number of attributes in that template.
+            one: The address for the public key's handle.
+            other: The address for the private key's handle.
+        """
         key_type = _generated_type(mechanism)
         raw_mechanism = Mechanism.at(mechanism)
-        public_template = self._complete_template(
-            Call.GENERATE, Form(PUBLIC, key_type), template_at(public_address, public_count)
-        )
+        public_template = self._complete_template(Call.GENERATE, Form(PUBLIC, key_type), template_at(public, publics))
         private_template = self._complete_template(
-            Call.GENERATE, Form(PRIVATE, key_type), template_at(private_address, private_count)
+            Call.GENERATE, Form(PRIVATE, key_type), template_at(private, privates)
         )
         if public_template.get(Cka.EC_PARAMS) == templates.ED25519:
             raw_mechanism = Mechanism(mechanisms.EDWARDS_PAIR)
@@ -401,62 +412,59 @@ class Library:
             raw_mechanism,
             public_template,
             private_template,
-            public_handle_address,
-            private_handle_address,
+            one,
+            other,
         )
-        self._count_generated(session, public_template, public_handle_address)
-        self._count_generated(session, private_template, private_handle_address)
+        self._count_generated(session, public_template, one)
+        self._count_generated(session, private_template, other)
 
     def _count_generated(self, session: int, template: dict[int, bytes], handle_address: int) -> None:
         """Record a generated key with its session if it is a session key."""
         if template.get(Cka.TOKEN) != YES:
             self._generated_in[words(handle_address)[0]] = session
 
-    def _wrap(
-        self, session: int, mechanism: int, wrapping_key: int, key: int, address: int, length_address: int
-    ) -> None:
-        self._check_available(session, wrapping_key)
-        self._check_no_quorum(session, MANAGEMENT, wrapping_key, key)
+    def _wrap(self, session: int, mechanism: int, by: int, key: int, address: int, length: int) -> None:
+        """Emulate C_WrapKey: wrap `key` with the key `by`, into the buffer at `address`."""
+        self._check_available(session, by)
+        self._check_no_quorum(session, MANAGEMENT, by, key)
         raw_mechanism = Mechanism.at(mechanism)
         if not address:  # a call that only asks for the length must not use up the IV
-            words(length_address)[0] = 8192
+            words(length)[0] = 8192
             return
-        deliver(
-            mechanisms.KeyWraps(self._softhsm, session).wrap(raw_mechanism, wrapping_key, key), address, length_address
-        )
+        deliver(mechanisms.KeyWraps(self._softhsm, session).wrap(raw_mechanism, by, key), address, length)
 
     def _unwrap(
         self,
         session: int,
         mechanism: int,
-        unwrapping_key: int,
+        by: int,
         data: int,
         length: int,
         address: int,
         count: int,
-        handle_address: int,
+        made: int,
     ) -> None:
-        self._check_available(session, unwrapping_key)
-        self._check_no_quorum(session, MANAGEMENT, unwrapping_key)
+        """Emulate C_UnwrapKey with the key `by`; the new handle is written to the address `made`."""
+        self._check_available(session, by)
+        self._check_no_quorum(session, MANAGEMENT, by)
         template = template_at(address, count)
         template = self._complete_template(Call.UNWRAP, Form.of(template), template)
         mechanisms.KeyWraps(self._softhsm, session).unwrap(
-            Mechanism.at(mechanism), unwrapping_key, data_at(data, length), template, handle_address
+            Mechanism.at(mechanism), by, data_at(data, length), template, made
         )
 
-    def _derive(
-        self, session: int, mechanism: int, base_key: int, address: int, count: int, handle_address: int
-    ) -> None:
+    def _derive(self, session: int, mechanism: int, by: int, address: int, count: int, made: int) -> None:
+        """Emulate C_DeriveKey with the base key `by`; the new handle is written to the address `made`."""
         if Mechanism.at(mechanism).number != mechanisms.ECDH:
             raise Failed(Ckr.MECHANISM_INVALID)
         if not self._cluster.settings.ecdh_without_kdf:
             raise Failed(Ckr.MECHANISM_PARAM_INVALID)  # UNCONFIRMED: the return value
-        self._check_available(session, base_key)
+        self._check_available(session, by)
         template = template_at(address, count)
         if Cka.VALUE_LEN not in template:
             raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
         template = self._complete_template(Call.DERIVE, Form(SECRET, Form.of(template).key_type), template)
-        self._softhsm.call("C_DeriveKey", session, mechanism, base_key, template, handle_address)
+        self._softhsm.call("C_DeriveKey", session, mechanism, by, template, made)
 
     def _begin(self, use: str, session: int, mechanism: int, key: int) -> None:
         """Emulate C_EncryptInit, C_DecryptInit, C_SignInit or C_VerifyInit; `use` is the verb in that name."""
@@ -614,9 +622,9 @@ def _generated_type(mechanism: int) -> int:
     return key_type
 
 
-def _mechanism_list(_slot: int, address: int, count_address: int) -> None:
-    capacity = words(count_address)[0]
-    words(count_address)[0] = len(mechanisms.LISTED)
+def _mechanism_list(_slot: int, address: int, count: int) -> None:
+    capacity = words(count)[0]
+    words(count)[0] = len(mechanisms.LISTED)
     if address and capacity < len(mechanisms.LISTED):
         raise Failed(Ckr.BUFFER_TOO_SMALL)
     if address:

@@ -17,7 +17,8 @@ from hsmctl.lab.hsm.policy import Enforcement, PolicyAnchor, ProtectedService
 from hsmctl.lab.hsm.user_requests import ADMINS, ANYBODY, USERS, Answer, Arguments, Operation
 
 
-def _list_quorum_values(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _values(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+    """Return the number of approvals that each service requires."""
     return {"values": dict(hsm.policies.quorum)}
 
 
@@ -37,7 +38,8 @@ def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> An
     return {"number": base64.b64encode(number).decode()}
 
 
-def _list_tokens(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _tokens(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+    """List the open quorum tokens."""
     return {"tokens": hsm.quorum.listed()}
 
 
@@ -46,7 +48,7 @@ def _delete_tokens(hsm: Administration, client: ClientLogin, args: Arguments) ->
     return {}
 
 
-def _get_or_set_timeouts(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
+def _timeouts(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
     """Read or set the timeouts of tokens (cloudhsm_cli-qm-token-set-tm, only in the guide of 2023)."""
     current = hsm.policies
     changed = replace(
@@ -59,7 +61,8 @@ def _get_or_set_timeouts(hsm: Administration, _: ClientLogin, args: Arguments) -
     return {"generated": int(hsm.policies.generated), "approved": int(hsm.policies.approved)}
 
 
-def _list_anchors(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _anchors(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+    """List the trust anchors for mutual TLS."""
     return {
         "anchors": [
             {"reference": anchor.reference, "certificate": anchor.certificate} for anchor in hsm.policies.anchors
@@ -80,11 +83,12 @@ def _deregister_anchor(hsm: Administration, client: ClientLogin, args: Arguments
     return {}
 
 
-def _get_enforcement(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _enforcement(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+    """Return whether mutual TLS is enforced."""
     return {"level": hsm.policies.enforcement}
 
 
-def _set_enforcement(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+def _enforce(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Turn client certificate enforcement on or off; connections without a certificate are closed at once."""
     level = Enforcement(args["level"])
     if client.user != "admin":
@@ -99,16 +103,16 @@ def _set_enforcement(hsm: Administration, client: ClientLogin, args: Arguments) 
 
 
 OPERATIONS: Mapping[str, Operation] = {
-    "quorum values": (ANYBODY, _list_quorum_values),
+    "quorum values": (ANYBODY, _values),
     "quorum value": (ADMINS, _set_value),
     "token open": (USERS, _open_token),
-    "tokens": (USERS, _list_tokens),  # free for everybody in the guide's overview, but not on the command's own page
+    "tokens": (USERS, _tokens),  # free for everybody in the guide's overview, but not on the command's own page
     "tokens delete": (ADMINS, _delete_tokens),
-    "timeouts": (USERS, _get_or_set_timeouts),
-    "anchors": (ANYBODY, _list_anchors),
+    "timeouts": (USERS, _timeouts),
+    "anchors": (ANYBODY, _anchors),
     "anchor register": (ADMINS, _register_anchor),
     "anchor deregister": (ADMINS, _deregister_anchor),
-    "enforcement": (USERS, _get_enforcement),
-    "enforce": (ADMINS, _set_enforcement),
+    "enforcement": (USERS, _enforcement),
+    "enforce": (ADMINS, _enforce),
 }
 """For each request name, the roles that may send it and its handler."""

@@ -55,11 +55,12 @@ def _info(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {"info": hsm.node.record.info()}
 
 
-def _list_hsm_addresses(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _members(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+    """List the addresses of the cluster's HSMs, from which a client discovers the others."""
     return {"addresses": list(hsm.node.record.members(hsm.node.folder))}
 
 
-def _list_users(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
+def _users(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     return {
         "users": [
             {
@@ -209,8 +210,8 @@ _LOGIN_REQUIRED_MESSAGES: Mapping[frozenset[UserRole], str] = {
 
 OPERATIONS: Mapping[str, Operation] = {
     "hsm info": (ANYBODY, _info),
-    "members": (ANYBODY, _list_hsm_addresses),
-    "users": (ANYBODY, _list_users),
+    "members": (ANYBODY, _members),
+    "users": (ANYBODY, _users),
     "activate": (ANYBODY, _activate),
     "challenge": (ANYBODY, _challenge),
     "sign in": (ANYBODY, _sign_in),
