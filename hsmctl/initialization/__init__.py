@@ -1,1 +1,4 @@
-"""Initializing and activating clusters: hardware check, signature, first admins."""
+"""Takes a new cluster into use: verifies its hardware, signs its CSR, and creates its first admins.
+
+This is the code of `cluster init`, `cluster activate` and `cluster up`.
+"""

@@ -1,4 +1,8 @@
-"""Crypto users that a context names for sync checks and that a cluster does not have."""
+"""Finds crypto users that the settings name but a cluster does not have, and warns about them.
+
+The setting `crypto_users` lists further users whose keys a sync check must see. `cluster up` does not create them, so
+without this warning the later sync checks of a new cluster would be incomplete for no evident reason.
+"""
 
 from __future__ import annotations
 
@@ -17,16 +21,16 @@ def further_users(context: Context) -> list[str]:
 
 
 def absent_users(context: Context, cluster_users: Collection[str]) -> list[str]:
-    """Return the further users of the context that the cluster does not have."""
+    """Return the users in `crypto_users`, other than the context's own, that the cluster does not have."""
     return [name for name in further_users(context) if name not in cluster_users]
 
 
 def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[str]) -> str:
-    """Return what that means, and both ways to a sync check that passes."""
-    cluster_word = cluster.cluster_id or cluster.name
+    """Return a warning about the absent users, with two fixes: change the setting, or create them."""
+    cluster_id_or_name = cluster.cluster_id or cluster.name
     remaining = [name for name in further_users(context) if name not in absent]
     commands = [
-        Command("user create", name, cluster=cluster_word, options={"--role": "crypto-user"}) for name in absent
+        Command("user create", name, cluster=cluster_id_or_name, options={"--role": "crypto-user"}) for name in absent
     ]
     return (
         f"crypto_users names {', '.join(absent)}, which cluster up does not create, so later sync "

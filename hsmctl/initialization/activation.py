@@ -1,7 +1,11 @@
-"""Plans and runs activation: each admin password is saved and read back before it is set on the HSM.
+"""Plans and runs the activation of a cluster: sets the first admin's password and creates a second admin.
 
-Passwords are kept only where the operator wants them saved. The journal stores that place, and every step reads the
-password there, so that another process can resume the operation.
+`Activations.plan` returns the steps as data, and `runners` has the code that performs each step. A runner may also have
+a `_find_*` function, which tells a resumed operation whether an interrupted step took effect.
+
+Each password is generated, saved and read back before it is set on the HSM. It is kept only in its "sink", the place
+that the operator chose, such as `file:PATH`. The operation's journal stores the sink, and every step reads the password
+from there, so that another process can resume the operation.
 """
 
 from __future__ import annotations
@@ -56,16 +60,16 @@ class Activations(Service):
         """New passwords by destination, between the start of their step and their saving."""
 
     def plan(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> Plan:
-        """Activate a cluster and create a second admin; each admin's password is saved in its own sink.
+        """Return the plan that activates a cluster and creates a second admin, each with its own sink.
 
-        Raises:
-            Conflict: the cluster is not INITIALIZED, or a storage place is not empty.
-            UsageError: a storage place is missing, both are the same, or the second admin's name is invalid.
+        Raises Conflict if the cluster is not INITIALIZED, or a sink is not empty.
+
+        Raises UsageError if a sink is missing, both are the same, or the second admin's name is invalid.
         """
         second_admin = check_name(second_admin)
         first_sink = self.use(Passwords).place(FIRST_ADMIN, first_sink, cluster)
         second_sink = self.use(Passwords).place(second_admin, second_sink, cluster)
-        self._check(cluster, first_sink, second_sink, second_admin)
+        self._validate_request(cluster, first_sink, second_sink, second_admin)
         steps = (
             self._saving_step("first", FIRST_ADMIN, first_sink),
             *activation_steps(first_sink),
@@ -74,7 +78,7 @@ class Activations(Service):
             proving_step(second_admin, second_sink),
         )
         warnings = ("AWS cannot recover a lost admin password: keep the two passwords in different places",)
-        preconditions: tuple[Precondition, ...] = (self._reaches_hsm(cluster),)
+        preconditions: tuple[Precondition, ...] = (self._check_hsm_reachable(cluster),)
         if preconditions[0].holds:
             preconditions += self.use(CliActivation).obstacles(cluster, FIRST_ADMIN, second_admin)
         return self.connection.plan(
@@ -84,14 +88,19 @@ class Activations(Service):
     def runners(self) -> Mapping[str, Runner]:
         """Return the runner of each step of an activation."""
         runners: dict[str, Runner] = {
-            ClusterAction.WRITE_SECRET: Runner(self._write, self._find_written_password, self._choose),
+            ClusterAction.WRITE_SECRET: Runner(
+                self._save_password, self._find_written_password, self._generate_password
+            ),
             ClusterAction.ACTIVATE: Runner(self._activate, self._find_activation),
-            ClusterAction.PROVE_LOGIN: Runner(self._prove),
-            ClusterAction.CREATE_ADMIN: Runner(self._create, self._find_created_admin),
+            ClusterAction.PROVE_LOGIN: Runner(self._test_login),
+            ClusterAction.CREATE_ADMIN: Runner(self._create_second_admin, self._find_created_admin),
         }
-        return {action: replace(runner, uses=_uses, upgrade=_with_absolute_paths) for action, runner in runners.items()}
+        return {
+            action: replace(runner, uses=_step_uses, upgrade=_make_sink_paths_absolute)
+            for action, runner in runners.items()
+        }
 
-    def _check(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> None:
+    def _validate_request(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> None:
         if cluster.state is not ClusterState.INITIALIZED:
             fix = Command("cluster init status", cluster=cluster.cluster_id)
             raise Conflict(
@@ -108,17 +117,23 @@ class Activations(Service):
         for sink, user in ((first_sink, FIRST_ADMIN), (second_sink, second_admin)):
             self.use(Passwords).storage(sink, user).check_free()
 
-    def _reaches_hsm(self, cluster: Cluster) -> Precondition:
+    def _check_hsm_reachable(self, cluster: Cluster) -> Precondition:
         """Check that cloudhsm-cli reaches the HSM before any password is saved."""
         what = "cloudhsm-cli on the client host reaches the HSM"
         try:
             self.use(CliActivation).activated(cluster)
         except HsmctlError as error:
-            return Precondition(what=what, holds=False, unknown=True, why=str(error), fix=self._fix(cluster, error))
+            return Precondition(
+                what=what, holds=False, unknown=True, why=str(error), fix=self._fix_for_unreachable_hsm(cluster, error)
+            )
         return Precondition(what=what, holds=True)
 
-    def _fix(self, cluster: Cluster, error: HsmctlError) -> str:
-        """Return what a free client host needs, or how to get one; else the error's own advice."""
+    def _fix_for_unreachable_hsm(self, cluster: Cluster, error: HsmctlError) -> str:
+        """Return the next step for an operator whose client host cannot reach the HSM.
+
+        That is to get a usable host, allow it in the security group, or repair its configuration; else the error's own
+        hint.
+        """
         hosts = self.use(UpHosts)
         name = hosts.activating_name(cluster)
         if name is None:
@@ -145,18 +160,25 @@ class Activations(Service):
             inputs=SavedPassword(sink=sink, user=user).stored(),
         )
 
-    def _choose(self, step: Step, _: StepResults) -> StepResults:
-        """Make the password. Its digest tells it from a file of somebody else; 142 random bits cannot be guessed."""
+    def _generate_password(self, step: Step, _: StepResults) -> StepResults:
+        """Generate the step's password, and return its digest for the journal.
+
+        After a crash, the digest tells this password from somebody else's in the same sink. It reveals nothing, because
+        142 random bits cannot be guessed.
+        """
         password = new_password()
         self._unsaved[SavedPassword.of(step.inputs).sink] = password
         return {"digest": password.fingerprint(_DIGEST_KEY)}
 
-    def _write(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _save_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield from self.use(Passwords).save(self._storage(step), self._unsaved.pop(SavedPassword.of(step.inputs).sink))
         return {}
 
     def _find_written_password(self, step: Step, results: StepResults) -> StepResults | None:
-        """Report the step as done if the place holds its password; earlier versions stored no digest of it."""
+        """Return empty results if the sink holds this step's password, and None if the step is not done.
+
+        Earlier versions stored no digest; then any password counts.
+        """
         password = self._storage(step).read()
         if password is None:
             return None
@@ -165,9 +187,9 @@ class Activations(Service):
 
     def _activate(self, step: Step, results: StepResults) -> Wait[StepResults]:
         sink = SavedPassword.of(step.inputs).sink
-        password = self._read(sink, FIRST_ADMIN, results)
+        password = self._read_password(sink, FIRST_ADMIN, results)
         yield "cluster activate"
-        with self._naming_password(sink, FIRST_ADMIN):
+        with self._add_password_place_to_hint(sink, FIRST_ADMIN):
             self.use(CliActivation).activate(self.account.cluster(results["cluster_id"]), password)
         return {}
 
@@ -177,25 +199,25 @@ class Activations(Service):
             return {}
         return None
 
-    def _prove(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _test_login(self, step: Step, results: StepResults) -> Wait[StepResults]:
         admin = AdminLogin.of(step.inputs)
         yield f"testing the login of {admin.name}"
-        password = self._read(admin.sink, admin.name, results)
+        password = self._read_password(admin.sink, admin.name, results)
         self.use(CliActivation).login(self.account.cluster(results["cluster_id"]), admin.name, password)
         return {}
 
-    def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _create_second_admin(self, step: Step, results: StepResults) -> Wait[StepResults]:
         new_admin = NewAdmin.of(step.inputs)
-        first_password = self._read(new_admin.admin_sink, FIRST_ADMIN, results)
-        password = self._read(new_admin.sink, new_admin.name, results)
+        first_password = self._read_password(new_admin.admin_sink, FIRST_ADMIN, results)
+        password = self._read_password(new_admin.sink, new_admin.name, results)
         yield f"creating {new_admin.name}"
         cluster = self.account.cluster(results["cluster_id"])
-        with self._naming_password(new_admin.sink, new_admin.name):
+        with self._add_password_place_to_hint(new_admin.sink, new_admin.name):
             self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new_admin.name, password)
         return {}
 
     @contextmanager
-    def _naming_password(self, sink: str, user: str) -> Iterator[None]:
+    def _add_password_place_to_hint(self, sink: str, user: str) -> Iterator[None]:
         """If the operator must type the command, say where the password is that the later steps log in with."""
         try:
             yield
@@ -209,7 +231,7 @@ class Activations(Service):
             return {}
         return None
 
-    def _read(self, sink: str, user: str, results: StepResults) -> Secret:
+    def _read_password(self, sink: str, user: str, results: StepResults) -> Secret:
         return self.use(Passwords).saved(sink, user, results["cluster_id"])
 
     def _storage(self, step: Step) -> PasswordStorage:
@@ -217,12 +239,16 @@ class Activations(Service):
         return self.use(Passwords).storage(inputs.sink, inputs.user)
 
 
-def _uses(step: Step, _: StepResults) -> Uses:
+def _step_uses(step: Step, _: StepResults) -> Uses:
+    """Return what a step depends on outside the plan: its password sinks, and the first client host."""
     return replace(place_uses(*(step.inputs.get(name, "") for name in _SINKS)), settings=("first client",))
 
 
-def _with_absolute_paths(step: Step, plan: Plan) -> Step:
-    """Make a step's paths absolute. Earlier versions stored them as typed, and in full in the plan's texts."""
+def _make_sink_paths_absolute(step: Step, plan: Plan) -> Step:
+    """Upgrade a step that an earlier version stored, by making its file sinks absolute.
+
+    Those versions stored a path as typed in the inputs, and in full only in the step's description.
+    """
     absolute_sinks = {}
     for planned_step in plan.steps:
         path = _PATH_IN_TEXT.search(planned_step.says)

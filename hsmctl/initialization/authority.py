@@ -1,4 +1,8 @@
-"""What signs a cluster's CSR."""
+"""Defines the interface of the customer CA, which signs a new cluster's certificate signing request (CSR).
+
+Cluster initialization uses it without knowing where the CA's private key is kept. The CA's certificate becomes the
+cluster's trust anchor.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +13,12 @@ class Authority(Protocol):
     """The customer CA, which signs the cluster's CSR."""
 
     def certificate(self) -> str:
-        """The CA's certificate, PEM: the cluster's trust anchor."""
+        """Return the CA's certificate in PEM, which is the cluster's trust anchor."""
         ...
 
     def sign(self, csr: str) -> str:
-        """Sign a CSR; returns the certificate, PEM.
+        """Sign a CSR, and return the certificate in PEM.
 
-        Raises:
-            Conflict: the CSR's own signature is wrong.
+        Raises Conflict if the CSR's own signature is wrong.
         """
         ...

@@ -1,6 +1,8 @@
-"""Whether the AWS configuration lets a client reach the subnets of a cluster, also before they have an HSM.
+"""Checks whether the AWS configuration lets a client reach a cluster's subnets, even before they have an HSM.
 
-The cluster's own security group is left out, because it may not exist yet.
+This tells a plan early whether a client host will be able to reach the HSMs that it creates. The inbound rules of the
+cluster's own security group are left out, because the group may not exist yet. Instead, the result says by which
+addresses and ids such a rule could name the client.
 """
 
 from __future__ import annotations
@@ -21,15 +23,17 @@ from hsmctl.net.rules.members import as_range
 from hsmctl.net.rules.snapshot import Snapshot
 
 NOT_ON_THE_WAY = (FindingCode.SG_INGRESS_NO_MATCH, FindingCode.SG_REF_NOT_PRESERVED, FindingCode.HSM_NOT_ACTIVE)
+"""The finding codes that concern the HSM or its security group, not the network path to its subnet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SubnetPath:
-    """The way from one client to the subnets, and what a rule of a security group can know the client by."""
+    """The result for one client, with the addresses and ids by which a security group rule can name it."""
 
     blocked_by: NetFinding | None = None
+    """The first finding that blocks the path; None if nothing is known to block it."""
     doubt: NetFinding | None = None
-    """Why the way may not work although nothing is known to block it."""
+    """The first finding that makes the path blocked, degraded or unknown; None if the path is open."""
     prefix: Cidr | None = None
     """The client's addresses; None if it was not found."""
     names: tuple[str, ...] | None = None
@@ -37,34 +41,37 @@ class SubnetPath:
 
 
 class SubnetPaths(Service):
-    """Reads the network as it is now."""
+    """Reads the current network path from a client to a cluster's subnets."""
 
     def of_client(self, source: str, cluster: Cluster, new_zones: Collection[str]) -> SubnetPath:
-        """The way to the cluster's HSMs, and to its subnets in the zones that are to get one.
+        """Check the paths to the cluster's HSMs, and to its subnets in `new_zones`, which are to get an HSM.
 
-        Raises:
-            UsageError: `source` is no instance, interface, address or prefix.
+        Raises UsageError if `source` is none of these.
+
+        Args:
+            source: The client's AWS id, address or address range.
         """
         client = named_client(source)
-        hsms = _hsms(cluster, new_zones)
+        hsms = _present_and_planned_hsms(cluster, new_zones)
         ends = Endpoints(cluster=replace(cluster, hsms=hsms), clients=(client,), families=client.families or (4,))
         inquiry = load(self.use(NetCollector).collect(ends).document)
         pairs = explain(replace(inquiry, asked=None)).pairs
         findings = [finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY]
         return replace(
-            _identity(inquiry.snapshot, client),
+            _identify_client(inquiry.snapshot, client),
             blocked_by=next((finding for finding in findings if finding.severity is NetSeverity.BLOCK), None),
             doubt=next((finding for finding in findings if finding.decides), None),
         )
 
 
-def _hsms(cluster: Cluster, new_zones: Collection[str]) -> tuple[Hsm, ...]:
+def _present_and_planned_hsms(cluster: Cluster, new_zones: Collection[str]) -> tuple[Hsm, ...]:
     present_hsms = without_absent_hsms(cluster).hsms
     empty_zones = set(new_zones) - {hsm.zone for hsm in present_hsms}
     return (*present_hsms, *(planned_hsm(zone, cluster.subnets[zone]) for zone in sorted(empty_zones)))
 
 
-def _identity(snapshot: Snapshot, client: Client) -> SubnetPath:
+def _identify_client(snapshot: Snapshot, client: Client) -> SubnetPath:
+    """Return a `SubnetPath` with only the client's addresses and ids filled in."""
     if client.kind is ClientKind.GROUP:
         return SubnetPath(names=(client.name,))
     client = as_range(snapshot, client, 4)

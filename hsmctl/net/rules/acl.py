@@ -1,8 +1,11 @@
-"""Network ACLs: which ports a subnet's ACL allows, and the findings where a packet enters or leaves a subnet.
+"""Evaluates network ACLs: which ports an ACL allows, and what blocks a packet at a subnet's border.
 
-An ACL is stateless, so a connection is checked four times: the request with the HSM's port, the reply with every port
-that the client may have chosen. That is why ACLs are evaluated for ranges of ports. Source: VPC user guide, "Network
-ACL rules".
+The path analysis of `net explain` records a `Crossing` wherever a packet enters or leaves a subnet. `check_crossing`
+turns it into a finding, with the AWS CLI commands that would fix it.
+
+An ACL is stateless, so a connection is checked four times, out of one subnet and into the other: the request with the
+HSM's port, and the reply with every port that the client may have chosen. That is why ACLs are evaluated for ranges of
+ports. Source: VPC user guide, "Network ACL rules".
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ _CODES = {
     (Direction.RETURN, True): FindingCode.NACL_RET_EGRESS_DENY,
     (Direction.RETURN, False): FindingCode.NACL_RET_INGRESS_DENY,
 }
+"""The finding code by the packet's direction and by whether it leaves the subnet."""
 _EPHEMERAL = {"linux": (32768, 60999), "windows": (49152, 65535)}
 _MOST_RULES = 40
 """The highest quota for the rules of one direction."""
@@ -57,11 +61,11 @@ class Acl:
     egress: tuple[AclRule, ...]
     ingress: tuple[AclRule, ...]
     numbers: frozenset[tuple[bool | None, int | None]] = frozenset()
-    """Whether outbound, and the number, of the rules for all protocols."""
+    """The rule numbers in use by rules of any protocol, as pairs of (is outbound, number)."""
 
     @classmethod
     def read(cls, row: Row) -> Acl:
-        """The ACL of a DescribeNetworkAcls row."""
+        """Parse a row of DescribeNetworkAcls, keeping the rules that can match TCP."""
         tcp_entries = [entry for entry in map(_read_entry, row.need_rows("Entries")) if entry is not None]
         entries = sorted(tcp_entries, key=lambda entry: entry.number)
         return cls(
@@ -74,12 +78,12 @@ class Acl:
         )
 
     def rules(self, *, egress: bool) -> tuple[AclRule, ...]:
-        """The rules for one direction."""
+        """Return the outbound or the inbound rules."""
         return self.egress if egress else self.ingress
 
 
 class AllowedPorts(NamedTuple):
-    """What an ACL does with a range of ports."""
+    """The result of evaluating an ACL for a range of ports."""
 
     allowed: tuple[PortRange, ...]
     denied_by: int
@@ -90,18 +94,18 @@ class Crossing(NamedTuple):
     """A packet that enters or leaves a subnet, or one of several subnets that a transit gateway may use."""
 
     subnets: tuple[tuple[str, Acl], ...]
-    """Subnet id and its ACL."""
+    """The id and the ACL of each subnet."""
     egress: bool
     remote: Address
     """The address of the other end: the destination on the way out, the source on the way in."""
     prefixes: tuple[Cidr, ...] = ()
-    """The prefixes that the other end stands for, the one with its address first."""
+    """The prefixes that a fix should allow for the other end; the first contains `remote`."""
     ports: PortRange | None = None
     """The ports of these packets, if a NAT gateway has replaced those of the client."""
 
 
 def ephemeral_ports(platform: str) -> PortRange:
-    """The ports a client may send from: the default of its system, or all unprivileged ports if the system is unknown.
+    """Return a client's source ports: its platform's default, or all unprivileged ports if that is unknown.
 
     Sources: net.ipv4.ip_local_port_range (Linux), netsh dynamicport (Windows); VPC user guide, "Ephemeral ports".
     """
@@ -110,9 +114,10 @@ def ephemeral_ports(platform: str) -> PortRange:
 
 @lru_cache(maxsize=16384)
 def allowed_ports(acl: Acl, *, egress: bool, remote: Address, span: PortRange) -> AllowedPorts:
-    """The ports of the range that the ACL allows: the first matching rule decides, without one a port is denied.
+    """Return the ports in `span` that the ACL allows to or from the address `remote`.
 
-    Cached, because a matrix asks the same about an HSM's subnet for every client and about a client's for every HSM.
+    The first matching rule decides; a port that no rule matches is denied. The result is cached, because the same
+    question about an HSM's subnet recurs for every client, and about a client's subnet for every HSM.
     """
     remaining: tuple[PortRange, ...] = (span,)
     allowed: list[PortRange] = []
@@ -136,9 +141,10 @@ def allowed_ports(acl: Acl, *, egress: bool, remote: Address, span: PortRange) -
 
 @lru_cache(maxsize=16384)
 def check_crossing(crossing: Crossing, span: PortRange, direction: Direction) -> NetFinding | None:
-    """A finding if the ACL denies some or all of these ports, else None.
+    """Return a finding if the ACL denies some or all ports in `span`; otherwise None.
 
-    If a transit gateway may use several subnets, all of them must deny to block (its guide, "How network ACLs work").
+    If a transit gateway may use several subnets, the path is blocked only if all of them deny (transit gateway guide,
+    "How network ACLs work").
     """
     ports_by_subnet = [
         allowed_ports(acl, egress=crossing.egress, remote=crossing.remote, span=span) for _, acl in crossing.subnets
@@ -148,35 +154,38 @@ def check_crossing(crossing: Crossing, span: PortRange, direction: Direction) ->
     if all(count == all_ports_count for count in allowed_counts):
         return None
     if all(count == 0 for count in allowed_counts):
-        return _denied(crossing, ports_by_subnet[0], span, direction)
+        return _all_ports_denied_finding(crossing, ports_by_subnet[0], span, direction)
     if any(count == 0 for count in allowed_counts):
-        return _some_subnets_deny(crossing, allowed_counts, span, direction)
+        return _some_subnets_deny_finding(crossing, allowed_counts, span, direction)
     worst_index = allowed_counts.index(min(allowed_counts))
-    return _partly_denied(crossing, worst_index, ports_by_subnet[worst_index], span, direction)
+    return _some_ports_denied_finding(crossing, worst_index, ports_by_subnet[worst_index], span, direction)
 
 
 def ports_to_open(span: PortRange) -> PortRange:
-    """The ports of a new rule: for one port of an HSM all of them, as in the cluster's own security group."""
+    """Return the ports that a new rule should open.
+
+    Any HSM port is widened to all HSM ports, as in the cluster's own security group.
+    """
     if span[0] in PORTS and span[1] in PORTS:
         return (PORTS[0], PORTS[-1])
     return span
 
 
 def intersect(spans: Iterable[PortRange], other: PortRange) -> tuple[PortRange, ...]:
-    """The ports that are both in the ranges and in the other range."""
+    """Return the ports that are both in `spans` and in `other`."""
     low, high = other
     return tuple((max(first, low), min(last, high)) for first, last in spans if max(first, low) <= min(last, high))
 
 
 def subtract(spans: Iterable[PortRange], other: PortRange) -> tuple[PortRange, ...]:
-    """The ports that are in the ranges but not in the other range."""
+    """Return the ports that are in `spans` but not in `other`."""
     low, high = other
     pieces = [piece for first, last in spans for piece in ((first, min(last, low - 1)), (max(first, high + 1), last))]
     return tuple((first, last) for first, last in pieces if first <= last)
 
 
 def union(spans: Iterable[PortRange]) -> tuple[PortRange, ...]:
-    """The same ports in as few ranges as possible, sorted."""
+    """Return the same ports in as few ranges as possible, sorted."""
     merged: list[PortRange] = []
     for low, high in sorted(spans):
         if merged and low <= merged[-1][1] + 1:
@@ -187,12 +196,12 @@ def union(spans: Iterable[PortRange]) -> tuple[PortRange, ...]:
 
 
 def port_count(spans: Iterable[PortRange]) -> int:
-    """Number of ports in ranges that do not overlap."""
+    """Return the number of ports in ranges that do not overlap."""
     return sum(high - low + 1 for low, high in spans)
 
 
 def port_text(spans: Sequence[PortRange]) -> str:
-    """Port ranges as text: `2223, 2224-2225`."""
+    """Format port ranges as text, such as `2223, 2224-2225`."""
     return ", ".join(_range_text(low, high) for low, high in spans)
 
 
@@ -203,7 +212,7 @@ def _range_text(low: int, high: int) -> str:
 
 
 def _read_entry(row: Row) -> AclRule | None:
-    """The rule, or None if it does not apply to TCP."""
+    """Parse one entry of an ACL; return None if it does not apply to TCP."""
     if row.need("Protocol").lower() not in _ANY_TCP:
         return None
     number = row.number("RuleNumber")
@@ -225,9 +234,11 @@ def _ports(row: Row) -> PortRange:
     return (low, high)
 
 
-def _denied(crossing: Crossing, ports: AllowedPorts, span: PortRange, direction: Direction) -> NetFinding:
+def _all_ports_denied_finding(
+    crossing: Crossing, ports: AllowedPorts, span: PortRange, direction: Direction
+) -> NetFinding:
     subnet_id, acl = crossing.subnets[0]
-    opening = "the reply is dropped: " if direction is Direction.RETURN else ""
+    sentence_start = "the reply is dropped: " if direction is Direction.RETURN else ""
     if crossing.egress:
         route = f"out of {subnet_id} to {crossing.remote}"
     else:
@@ -235,14 +246,17 @@ def _denied(crossing: Crossing, ports: AllowedPorts, span: PortRange, direction:
     return make_finding(
         _CODES[direction, crossing.egress],
         direction,
-        f"{opening}rule {_rule_name(ports.denied_by)} of {acl.id} denies tcp/{port_text((span,))} {route}.",
+        f"{sentence_start}rule {_rule_name(ports.denied_by)} of {acl.id} denies tcp/{port_text((span,))} {route}.",
         evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", *(subnet for subnet, _ in crossing.subnets)),
         fix=_allow_steps(crossing, span),
     )
 
 
 def denying_rule(finding: NetFinding, acl_id: str) -> int | None:
-    """The number of the rule of this ACL that denies all the ports; None for the last rule, and for other findings."""
+    """Return the number of the rule of this ACL that, according to the finding, denies all the ports.
+
+    Return None for the final default rule, and for any other kind of finding.
+    """
     if finding.code not in _CODES.values():
         return None
     for reference in finding.evidence:
@@ -252,7 +266,7 @@ def denying_rule(finding: NetFinding, acl_id: str) -> int | None:
     return None
 
 
-def _partly_denied(
+def _some_ports_denied_finding(
     crossing: Crossing, subnet_index: int, ports: AllowedPorts, span: PortRange, direction: Direction
 ) -> NetFinding:
     subnet_id, acl = crossing.subnets[subnet_index]
@@ -267,7 +281,7 @@ def _partly_denied(
     )
 
 
-def _some_subnets_deny(
+def _some_subnets_deny_finding(
     crossing: Crossing, allowed_counts: Sequence[int], span: PortRange, direction: Direction
 ) -> NetFinding:
     denying_subnets = [subnet for subnet, count in zip(crossing.subnets, allowed_counts, strict=True) if not count]
@@ -282,7 +296,7 @@ def _some_subnets_deny(
 
 
 def _allow_steps(crossing: Crossing, span: PortRange) -> list[FixStep]:
-    """New rules in every ACL of the crossing that denies any of the ports."""
+    """Return the commands that add allow rules to each ACL of the crossing that denies any of the ports."""
     steps = []
     for acl in dict.fromkeys(acl for _, acl in crossing.subnets):
         passing = allowed_ports(acl, egress=crossing.egress, remote=crossing.remote, span=span)
@@ -292,7 +306,7 @@ def _allow_steps(crossing: Crossing, span: PortRange) -> list[FixStep]:
 
 
 def _allow_steps_in(acl: Acl, crossing: Crossing, span: PortRange) -> list[FixStep]:
-    """A new rule for the other end, and one for each further prefix of it that the ACL denies too."""
+    """Return the commands that allow the other end's first prefix, and each further one that is denied."""
     ports = ports_to_open(span)
     own_prefix, *other_prefixes = crossing.prefixes or (crossing.remote.host,)
     steps = [_allow_step(acl, own_prefix, crossing.remote, ports, egress=crossing.egress)]
@@ -304,7 +318,10 @@ def _allow_steps_in(acl: Acl, crossing: Crossing, span: PortRange) -> list[FixSt
 
 
 def _allow_step(acl: Acl, prefix: Cidr, address: Address, ports: PortRange, *, egress: bool) -> FixStep:
-    """The rule must come before every rule that denies one of the ports to this address."""
+    """Return the command that adds an allow rule, with the rule numbers that it could use.
+
+    The new rule must come before every rule that denies one of the ports to this address.
+    """
     rules = acl.rules(egress=egress)
     denying = (
         rule for rule in rules if not rule.allow and rule.cidr.holds(address) and intersect((ports,), rule.ports)

@@ -1,4 +1,8 @@
-"""One answer for a connection that can take several ways: addresses of a NAT gateway, zones of a firewall, a pod."""
+"""Merges the results for a connection that can take one of several paths into a single result.
+
+AWS may pick any address of a NAT gateway or any zone of a firewall, and a Kubernetes pod may send from its own address
+or its node's. `explain.py` analyzes each alternative for one client, HSM and port, and merges the results here.
+"""
 
 from __future__ import annotations
 
@@ -9,28 +13,32 @@ from hsmctl.net.rules.finding import NetFinding, NetPath, NetSeverity, NetVerdic
 
 
 def either(results: Sequence[PairResult], if_some_block: NetSeverity) -> PairResult:
-    """The worst way, with the findings of all; what blocks only some ways gets the severity `if_some_block`."""
+    """Return the result of the worst alternative, with the findings of all.
+
+    Args:
+        if_some_block: The severity that blocking findings get if only some of the alternatives are blocked.
+    """
     worst = max(results, key=lambda result: result.verdict.rank)
     findings = tuple(dict.fromkeys(finding for result in (worst, *results) for finding in result.findings))
     if all(result.verdict is NetVerdict.BLOCKED for result in results):
         return replace(worst, findings=findings)
-    findings = tuple(_lowered(finding, if_some_block) for finding in findings)
+    findings = tuple(_lower_blocking_severity(finding, if_some_block) for finding in findings)
     verdict = verdict_of(findings)
     return replace(
         worst,
         verdict=verdict,
         findings=findings,
-        forward=_unblocked(worst.forward, verdict),
-        reply=_unblocked(worst.reply, verdict),
+        forward=_replace_blocked_verdicts(worst.forward, verdict),
+        reply=_replace_blocked_verdicts(worst.reply, verdict),
     )
 
 
-def _lowered(finding: NetFinding, severity: NetSeverity) -> NetFinding:
+def _lower_blocking_severity(finding: NetFinding, severity: NetSeverity) -> NetFinding:
     if finding.blocks:
         return replace(finding, severity=severity)
     return finding
 
 
-def _unblocked(path: NetPath, verdict: NetVerdict) -> NetPath:
+def _replace_blocked_verdicts(path: NetPath, verdict: NetVerdict) -> NetPath:
     hops = (hop._replace(verdict=verdict) if hop.verdict is NetVerdict.BLOCKED else hop for hop in path.hops)
     return path._replace(hops=tuple(hops))

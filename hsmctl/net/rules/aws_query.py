@@ -1,7 +1,8 @@
-"""Queries about a network and their answers, independent of the AWS API.
+"""Defines queries about network resources and their responses, independently of the AWS API.
 
-A query names one kind of object in one region, and how to select the objects. An answer has the rows of the describe_*
-calls without secrets, or the reason why there are none.
+The snapshot collector builds the queries, and `io/aws_network.py` runs them. A query names one kind of resource in one
+region, and how to select the resources. The response has the rows of the describe_* calls without secrets, or the
+reason why there are none.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from datetime import datetime
 from enum import StrEnum
 
 JsonObject = Mapping[str, object]
-"""An object of a describe_* answer as JSON holds it."""
+"""One resource from a describe_* response, as parsed JSON."""
 
 
 class NetworkKind(StrEnum):
@@ -63,9 +64,9 @@ class SelectBy(StrEnum):
     BY_VPC = "vpc"
     BY_SUBNET = "subnet"
     BETWEEN_VPCS = "vpcs"
-    """Both ends are in these VPCs."""
+    """Peerings that have both ends in these VPCs."""
     BY_GATEWAY = "gateway"
-    """Of these virtual private gateways or transit gateways."""
+    """Resources that belong to these virtual private gateways or transit gateways."""
     BY_INSTANCE = "instance"
     BY_GROUP = "group"
     """Interfaces with one of these security groups."""

@@ -1,7 +1,8 @@
-"""IP addresses and prefixes as integers: containment, longest-prefix match, and splitting of ranges.
+"""Represents IP addresses and prefixes as integers, for containment, longest-prefix match and splitting.
 
-It does not depend on AWS. `ipaddress` parses and prints; the arithmetic is on integers because a matrix of 32 HSMs
-checks containment some hundred thousand times.
+The network analysis uses these types for routes, ACLs and security group rules; nothing here depends on AWS. A `family`
+is the IP version, 4 or 6. `ipaddress` only parses and prints: the arithmetic is on integers, because checking 32 HSMs
+tests containment some hundred thousand times.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class Address(NamedTuple):
         return Cidr(self.family, self.value, ADDRESS_BITS[self.family])
 
     def __str__(self) -> str:
-        return str(_ip(self.family, self.value))
+        return str(_to_ipaddress(self.family, self.value))
 
 
 class Cidr(NamedTuple):
@@ -67,27 +68,27 @@ class Cidr(NamedTuple):
         return Address(self.family, self.first)
 
     def holds(self, address: Address) -> bool:
-        """Whether the address lies inside."""
+        """Return whether this prefix contains the address."""
         return (
             address.family == self.family
             and (address.value ^ self.first) >> (ADDRESS_BITS[self.family] - self.bits) == 0
         )
 
     def covers(self, other: Cidr) -> bool:
-        """Whether the other prefix is equal to this one or inside it."""
+        """Return whether the other prefix is equal to this one or inside it."""
         return self.bits <= other.bits and self.holds(other.address)
 
     def overlaps(self, other: Cidr) -> bool:
-        """Whether the two share an address."""
+        """Return whether the two prefixes share an address."""
         return self.covers(other) or other.covers(self)
 
     def halves(self) -> tuple[Cidr, Cidr]:
-        """The two halves of this prefix, each one bit longer."""
+        """Return the two halves of this prefix, each one bit longer."""
         step = 1 << (ADDRESS_BITS[self.family] - self.bits - 1)
         return Cidr(self.family, self.first, self.bits + 1), Cidr(self.family, self.first + step, self.bits + 1)
 
     def __str__(self) -> str:
-        return f"{_ip(self.family, self.first)}/{self.bits}"
+        return f"{_to_ipaddress(self.family, self.first)}/{self.bits}"
 
 
 class PrefixMap(Generic[T]):
@@ -100,15 +101,15 @@ class PrefixMap(Generic[T]):
         self._lengths = sorted({(family, bits) for family, bits, _ in self._entries_by_prefix}, reverse=True)
 
     def prefixes(self) -> Iterator[Cidr]:
-        """All prefixes that have a value."""
+        """Yield the prefix of each entry."""
         return (cidr for entries in self._entries_by_prefix.values() for cidr, _ in entries)
 
     def values(self) -> Iterator[T]:
-        """All values."""
+        """Yield the value of each entry."""
         return (value for entries in self._entries_by_prefix.values() for _, value in entries)
 
     def matches(self, address: Address) -> Iterator[tuple[Cidr, T]]:
-        """Entries whose prefix contains the address, longest prefix first; equal prefixes in insertion order."""
+        """Yield the entries that contain the address, longest prefix first; equal ones in insertion order."""
         for family, bits in self._lengths:
             if family == address.family:
                 host_bits = ADDRESS_BITS[family] - bits
@@ -116,17 +117,18 @@ class PrefixMap(Generic[T]):
 
 
 def split_range(cidr: Cidr, boundaries: Iterable[Cidr], limit: int = 4096) -> tuple[Cidr, ...]:
-    """Split `cidr` into the largest prefixes that no boundary cuts, in order.
+    """Split `cidr` into the largest prefixes that each lie wholly inside or outside every boundary.
 
-    Raises:
-        TooFragmentedError: there would be more than `limit`.
+    The parts are in the order of their addresses.
+
+    Raises TooFragmentedError if there would be more than `limit` parts.
     """
-    pending = [(cidr, _inside(cidr, list(set(boundaries))))]
+    pending = [(cidr, _prefixes_strictly_inside(cidr, list(set(boundaries))))]
     parts: list[Cidr] = []
     while pending:
         block, cuts = pending.pop()
         if cuts:
-            pending.extend((half, _inside(half, cuts)) for half in reversed(block.halves()))
+            pending.extend((half, _prefixes_strictly_inside(half, cuts)) for half in reversed(block.halves()))
             continue
         parts.append(block)
         if len(parts) > limit:
@@ -135,14 +137,14 @@ def split_range(cidr: Cidr, boundaries: Iterable[Cidr], limit: int = 4096) -> tu
 
 
 def collapse(cidrs: Iterable[Cidr]) -> tuple[Cidr, ...]:
-    """The smallest set of prefixes with the same addresses."""
+    """Return the smallest set of prefixes that covers the same addresses."""
     texts = [str(cidr) for cidr in cidrs]
     ipv4_networks = ipaddress.collapse_addresses([ipaddress.IPv4Network(text) for text in texts if ":" not in text])
     ipv6_networks = ipaddress.collapse_addresses([ipaddress.IPv6Network(text) for text in texts if ":" in text])
     return tuple(_parse_cidr(str(network)) for network in (*ipv4_networks, *ipv6_networks))
 
 
-def _inside(block: Cidr, cuts: list[Cidr]) -> list[Cidr]:
+def _prefixes_strictly_inside(block: Cidr, cuts: list[Cidr]) -> list[Cidr]:
     return [cut for cut in cuts if block.covers(cut) and cut != block]
 
 
@@ -158,7 +160,7 @@ def _parse_address(text: str) -> Address:
     return Address(parsed.version, int(parsed))
 
 
-def _ip(family: int, value: int) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+def _to_ipaddress(family: int, value: int) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     if family == 4:
         return ipaddress.IPv4Address(value)
     return ipaddress.IPv6Address(value)

@@ -1,8 +1,11 @@
-"""Direct Connect: whether a virtual interface carries packets between this client and this HSM.
+"""Parses Direct Connect resources, and checks whether a virtual interface connects a client and an HSM.
 
-Sources: Direct Connect user guide, "Virtual interfaces", "Direct Connect gateways", "Allowed prefixes
-interactions"; the service model's states. Field names are lower camel case, unlike EC2's. Keys and router
-configurations are never read.
+`on_premises_link.py` calls the `check_*` functions for a client in an on-premises network (a "site"). Each yields a
+finding for every problem, and nothing if all is well. An empty state means that the snapshot does not have it. Keys and
+router configurations are never read.
+
+Sources: Direct Connect user guide, "Virtual interfaces", "Direct Connect gateways", "Allowed prefixes interactions";
+the service model's states. Field names are lower camel case, unlike EC2's.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ class BgpPeer:
 
     @classmethod
     def read(cls, row: Row) -> BgpPeer:
-        """The peer of a `bgpPeers` row."""
+        """Parse one entry of a virtual interface's `bgpPeers`."""
         return cls(
             id=row.text("bgpPeerId"),
             family=6 if row.text("addressFamily") == "ipv6" else 4,
@@ -50,12 +53,12 @@ class VirtualInterface:
     """The Direct Connect gateway it ends at, "" if it ends at a virtual private gateway."""
     connection_id: str
     peers: tuple[BgpPeer, ...] | None
-    """None if the snapshot does not have them."""
+    """The BGP sessions; None if the snapshot does not have them."""
     region: str = ""
 
     @classmethod
     def read(cls, row: Row) -> VirtualInterface:
-        """The interface of a DescribeVirtualInterfaces row."""
+        """Parse a row of DescribeVirtualInterfaces."""
         kind = row.text("virtualInterfaceType")
         state = row.text("virtualInterfaceState")
         has_gateway = row.has("virtualGatewayId") or row.has("directConnectGatewayId")
@@ -87,7 +90,7 @@ class DxGateway:
 
     @classmethod
     def read(cls, row: Row) -> DxGateway:
-        """The gateway of a DescribeDirectConnectGateways row."""
+        """Parse a row of DescribeDirectConnectGateways."""
         return cls(
             id=row.need("directConnectGatewayId"),
             state=row.text("directConnectGatewayState"),
@@ -102,13 +105,14 @@ class Association:
     id: str
     gateway_id: str
     associated_id: str
+    """The id of the virtual private gateway, transit gateway or core network."""
     state: str
     allowed: tuple[Cidr, ...] | None
-    """None if the snapshot does not have them."""
+    """The association's allowed prefixes; None if the snapshot does not have them."""
 
     @classmethod
     def read(cls, row: Row) -> Association:
-        """The association of a DescribeDirectConnectGatewayAssociations row."""
+        """Parse a row of DescribeDirectConnectGatewayAssociations."""
         association_id = row.need("associationId")
         gateway_id = row.need("directConnectGatewayId")
         associated_id = row.text("virtualGatewayId") or row.row("associatedCoreNetwork").text("id")
@@ -130,7 +134,7 @@ class VifRoutes:
 
     @classmethod
     def read(cls, rows: tuple[Row, ...]) -> VifRoutes:
-        """The routes of one interface."""
+        """Parse the routes of one virtual interface."""
         routes = [(row.text("routeDirection"), row.cidr("cidr")) for row in rows]
         return cls(
             accepted=tuple(cidr for direction, cidr in routes if cidr is not None and direction == "accepted"),
@@ -139,7 +143,7 @@ class VifRoutes:
 
 
 def check_gateway(gateway: DxGateway) -> Iterator[NetFinding]:
-    """A Direct Connect gateway works only while it is available."""
+    """Yield a finding if the Direct Connect gateway is not available."""
     if gateway.state not in ("", "available"):
         why = f": {gateway.error}" if gateway.error else ""
         yield make_finding(
@@ -152,7 +156,7 @@ def check_gateway(gateway: DxGateway) -> Iterator[NetFinding]:
 
 
 def check_association(association: Association) -> Iterator[NetFinding]:
-    """An association works only while it is associated or updating."""
+    """Yield a finding unless the association is associated or updating."""
     if association.state not in ("", "associated", "updating"):
         yield make_finding(
             FindingCode.DX_ASSOC_STATE,
@@ -171,15 +175,15 @@ def check_allowed_prefixes(association: Association, hsm: Endpoint, vpc_cidr: Ci
     if association.allowed is None:
         yield not_read("DxAssociations", f"the list of allowed prefixes of {association.id}", Direction.FORWARD)
     elif association.associated_id.startswith("tgw-"):
-        yield from _check_announced(association, association.allowed, hsm)
+        yield from _check_transit_gateway_prefixes(association, association.allowed, hsm)
     else:
-        yield from _check_filter(association, association.allowed, hsm.address, vpc_cidr)
+        yield from _check_vpn_gateway_prefixes(association, association.allowed, hsm.address, vpc_cidr)
 
 
 def check_interface(interface: VirtualInterface, family: int, connection_state: str) -> Iterator[NetFinding]:
-    """A virtual interface needs an available connection and a BGP session of the address family that is up.
+    """Check that the virtual interface and its connection are available, and a BGP session is up.
 
-    State `unknown` means that AWS does not know it at the moment.
+    The session must be for this IP version. The state `unknown` means that AWS does not know it at the moment.
     """
     if connection_state not in ("", "available", "unknown"):
         yield make_finding(
@@ -199,7 +203,11 @@ def check_interface(interface: VirtualInterface, family: int, connection_state: 
 
 
 def check_routes(interface: VirtualInterface, routes: VifRoutes, site: Address, hsm: Address) -> Iterator[NetFinding]:
-    """Check the routes that are actually exchanged; they count more than the configuration."""
+    """Check the routes that the interface actually exchanges, which take precedence over the configuration.
+
+    Args:
+        site: The client's address in the on-premises network.
+    """
     if not any(cidr.holds(site) for cidr in routes.accepted):
         sentence = f"AWS accepted no route over {interface.id} that covers {site}."
         yield _interface_finding(interface, FindingCode.DX_PREFIX_NOT_RECEIVED, sentence, direction=Direction.RETURN)
@@ -210,19 +218,26 @@ def check_routes(interface: VirtualInterface, routes: VifRoutes, site: Address, 
         )
 
 
-def _check_announced(association: Association, allowed: tuple[Cidr, ...], hsm: Endpoint) -> Iterator[NetFinding]:
-    """For a transit gateway, AWS advertises the list itself, so an entry must contain the HSM's address."""
+def _check_transit_gateway_prefixes(
+    association: Association, allowed: tuple[Cidr, ...], hsm: Endpoint
+) -> Iterator[NetFinding]:
+    """Check that an allowed prefix contains the HSM's address.
+
+    For a transit gateway, AWS advertises the list of allowed prefixes itself.
+    """
     if not any(cidr.holds(hsm.address) for cidr in allowed):
         missing = sorted(prefix for prefix in hsm.prefixes if not any(cidr.covers(prefix) for cidr in allowed))
-        yield _not_allowed(association, allowed, missing, f"no entry contains the HSM's address {hsm.address}")
+        yield _prefix_mismatch_finding(
+            association, allowed, missing, f"no entry contains the HSM's address {hsm.address}"
+        )
 
 
-def _check_filter(
+def _check_vpn_gateway_prefixes(
     association: Association, allowed: tuple[Cidr, ...], hsm: Address, vpc_cidr: Cidr | None
 ) -> Iterator[NetFinding]:
-    """For a virtual private gateway, the list filters the VPC's prefixes: an entry must be equal to one or wider.
+    """Check that an allowed prefix is equal to the VPC's prefix or wider.
 
-    AWS does not document what an empty list does.
+    For a virtual private gateway, the list filters the VPC's prefixes. AWS does not document what an empty list does.
     """
     if vpc_cidr is None:
         yield not_read("Vpcs", f"the prefix of the HSM's VPC that contains {hsm}", Direction.FORWARD)
@@ -230,10 +245,12 @@ def _check_filter(
         yield not_read("DxAssociations", f"an allowed prefix of {association.id}", Direction.FORWARD)
     elif not any(cidr.covers(vpc_cidr) for cidr in allowed):
         why = f"the VPC can only advertise {vpc_cidr}, and no entry is equal to it or wider"
-        yield _not_allowed(association, allowed, [vpc_cidr], why)
+        yield _prefix_mismatch_finding(association, allowed, [vpc_cidr], why)
 
 
-def _not_allowed(association: Association, allowed: tuple[Cidr, ...], missing: list[Cidr], why: str) -> NetFinding:
+def _prefix_mismatch_finding(
+    association: Association, allowed: tuple[Cidr, ...], missing: list[Cidr], why: str
+) -> NetFinding:
     return make_finding(
         FindingCode.DX_ALLOWED_PREFIX_MISMATCH,
         Direction.FORWARD,
@@ -249,7 +266,7 @@ def _not_allowed(association: Association, allowed: tuple[Cidr, ...], missing: l
 
 
 def _check_bgp(interface: VirtualInterface, family: int) -> Iterator[NetFinding]:
-    """At least one BGP session of this address family must be up; AWS may also report `unknown`."""
+    """Check that at least one BGP session of this IP version is up; AWS may also report `unknown`."""
     if interface.peers is None:
         yield not_read("VirtualInterfaces", f"the BGP state of {interface.id}", Direction.BOTH)
         return

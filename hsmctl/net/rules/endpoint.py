@@ -1,4 +1,10 @@
-"""The two ends of a connection, client and HSM, and the AWS objects they use: VPC, subnet, interface, instance."""
+"""Defines the two ends of a connection, client and HSM, and parses the AWS resources that they use.
+
+A `Client` is what the operator names: an instance, interface, security group, subnet, address or range. `locate.py`
+resolves a client or an HSM to an `Endpoint`: one address, with its interface and subnet, between which the path
+analysis follows packets. VPCs, subnets, interfaces and instances are parsed from the rows of a network snapshot. A
+`family` is the IP version, 4 or 6.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +24,7 @@ class Vpc:
     id: str
     region: str
     owner_id: str
-    """The account that owns it; with a shared VPC that is another one."""
+    """The account that owns the VPC; for a shared VPC that is not the caller's account."""
     cidrs: tuple[Cidr, ...]
     enforces_encryption: bool
     exempt: frozenset[str]
@@ -26,14 +32,14 @@ class Vpc:
 
     @classmethod
     def read(cls, row: Row) -> Vpc:
-        """The VPC of a DescribeVpcs row; the collector adds `_region`."""
+        """Parse a row of DescribeVpcs, to which the collector has added `_region`."""
         control = row.row("EncryptionControl")
         exclusions = control.row("ResourceExclusions")
         return cls(
             id=row.need("VpcId"),
             region=row.text("_region"),
             owner_id=row.text("OwnerId"),
-            cidrs=_associated(row, "CidrBlock") + _associated(row, "Ipv6CidrBlock"),
+            cidrs=_associated_cidrs(row, "CidrBlock") + _associated_cidrs(row, "Ipv6CidrBlock"),
             enforces_encryption=control.text("Mode") == "enforce",
             exempt=frozenset(
                 kind
@@ -43,7 +49,7 @@ class Vpc:
         )
 
     def cidr_of(self, address: Address) -> Cidr | None:
-        """The prefix of this VPC that contains the address, or None."""
+        """Return the prefix of this VPC that contains the address, or None."""
         return next((cidr for cidr in self.cidrs if cidr.holds(address)), None)
 
 
@@ -58,24 +64,24 @@ class Subnet:
 
     @classmethod
     def read(cls, row: Row) -> Subnet:
-        """The subnet of a DescribeSubnets row."""
+        """Parse a row of DescribeSubnets."""
         ipv4_cidr = row.cidr("CidrBlock")
         ipv4_cidrs = () if ipv4_cidr is None else (ipv4_cidr,)
         return cls(
             id=row.need("SubnetId"),
             vpc_id=row.need("VpcId"),
             zone=row.need("AvailabilityZoneId"),
-            cidrs=ipv4_cidrs + _associated(row, "Ipv6CidrBlock"),
+            cidrs=ipv4_cidrs + _associated_cidrs(row, "Ipv6CidrBlock"),
         )
 
 
 def is_kms_description(text: str) -> bool:
-    """Whether this is the description that KMS gives the interfaces of a key store."""
+    """Return whether this is the description that KMS gives the interfaces of a custom key store."""
     return text.startswith("KMS managed ENI for cluster ")
 
 
 def is_cni_description(text: str) -> bool:
-    """Whether this is the description that the VPC CNI of EKS gives the interfaces that it adds to a node."""
+    """Return whether this is the description that the VPC CNI of EKS gives the interfaces it adds to a node."""
     return re.fullmatch(r"aws-K8S-i-\w+", text) is not None
 
 
@@ -102,7 +108,7 @@ class Interface:
 
     @classmethod
     def read(cls, row: Row) -> Interface:
-        """The interface of a DescribeNetworkInterfaces row."""
+        """Parse a row of DescribeNetworkInterfaces."""
         primary = row.address("PrivateIpAddress")
         ipv4_addresses = [entry.address("PrivateIpAddress") for entry in row.rows("PrivateIpAddresses")]
         ipv6_addresses = [entry.address("Ipv6Address") for entry in row.rows("Ipv6Addresses")]
@@ -125,16 +131,16 @@ class Interface:
         )
 
     def address(self, family: int) -> Address | None:
-        """Its primary address of the family, or None."""
+        """Return the interface's primary address of this IP version, or None."""
         return next((address for address in self.addresses if address.family == family), None)
 
     def address_in(self, cidr: Cidr) -> Address | None:
-        """Its first address in a range, or None."""
+        """Return the interface's first address in the range, counting delegated prefixes, or None."""
         addresses = (*self.addresses, *(max(prefix, cidr).address for prefix in self.prefixes if prefix.overlaps(cidr)))
         return next((address for address in addresses if cidr.holds(address)), None)
 
     def answers(self, address: Address) -> bool:
-        """Whether packets to the address are delivered here."""
+        """Return whether the address is one of the interface's own, or in a prefix delegated to it."""
         return address in self.addresses or any(prefix.holds(address) for prefix in self.prefixes)
 
 
@@ -148,7 +154,7 @@ class Instance:
 
     @classmethod
     def read(cls, row: Row) -> Instance:
-        """The instance of a DescribeInstances row."""
+        """Parse a row of DescribeInstances."""
         description = (row.text("Platform") or row.text("PlatformDetails")).lower()
         return cls(
             id=row.need("InstanceId"),
@@ -188,7 +194,7 @@ class Client:
 
     @property
     def families(self) -> tuple[int, ...]:
-        """The family of its address or prefix; empty for interfaces and instances: the snapshot has their addresses."""
+        """The IP version of the client's address or range; empty for a client that is named by an AWS id."""
         address_or_range = self.address or self.cidr
         if address_or_range is None:
             return ()
@@ -202,18 +208,19 @@ class Endpoint:
     name: str
     address: Address
     interface: Interface | None = None
-    """None outside AWS, and if no visible interface has the address."""
+    """The network interface; None outside AWS, or if no visible interface has the address."""
     subnet: Subnet | None = None
     hidden_vpc: str = ""
-    """The VPC it is in, if this account cannot see inside that VPC."""
+    """The id of the endpoint's VPC, if no account that was read can see inside that VPC."""
     is_gateway: bool = False
     """Whether it is a NAT gateway that stands in for the client."""
     ranges: tuple[Cidr, ...] = ()
-    """The prefixes that it stands for, the one with its address first; empty if it is just this address."""
+    """The prefixes that a fix should name instead of the single address; empty for none. The first contains the
+    address. For an HSM, they are the subnets of its cluster."""
     own_group: str = ""
-    """A security group that stands for it and for nobody else."""
+    """A security group that a fix can name to mean this client or cluster and no other; empty if none."""
     shared_with: str = ""
-    """Who else has an address of its `prefixes`."""
+    """A phrase that says which other hosts a rule for `prefixes` would also allow."""
 
     def __str__(self) -> str:
         address = str(self.address)
@@ -237,7 +244,7 @@ class Endpoint:
 
     @property
     def prefixes(self) -> tuple[Cidr, ...]:
-        """What a new rule or route for this end names."""
+        """The prefixes that a new rule or route for this end should name."""
         return self.ranges or (self.address.host,)
 
     @property
@@ -271,10 +278,12 @@ def parse_client(text: str, platform: str = "") -> Client:
 
 
 def named_client(source: str, name: str = "") -> Client:
-    """Parse a client that a command line or a context names.
+    """Parse a client's `source` setting or a value of `--client`.
 
-    Raises:
-        UsageError: it is none of the forms of `parse_client`.
+    Raises UsageError if `source` has none of the forms of `parse_client`.
+
+    Args:
+        name: The client's registered name, used only in the error message.
     """
     try:
         return parse_client(source)
@@ -283,8 +292,8 @@ def named_client(source: str, name: str = "") -> Client:
         raise UsageError(f"client {name or source}", why, "--client 10.0.1.7") from error
 
 
-def _associated(row: Row, key: str) -> tuple[Cidr, ...]:
-    """The associated prefixes of a CIDR association set; entries without a state count as associated."""
+def _associated_cidrs(row: Row, key: str) -> tuple[Cidr, ...]:
+    """Return the associated prefixes of a CIDR association set; entries without a state count too."""
     rows = row.rows(f"{key}AssociationSet")
     associations = [
         association for association in rows if association.row(f"{key}State").text("State") in ("", "associated")

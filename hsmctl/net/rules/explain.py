@@ -1,20 +1,17 @@
-"""Why a client can or cannot reach an HSM, according to what the AWS APIs say about the network between them.
+"""Works out why a client can or cannot reach an HSM, from a snapshot of the AWS network configuration.
 
-Every pair of client and HSM is checked in both directions: the client's request to the HSM's port, and the reply to
-the port that the client chose. Each direction passes route tables, network ACLs, peerings, gateways and links; the
-first packet also passes the security groups of both ends. The check goes on behind a hop that blocks, so the answer
-lists *all* problems of a pair.
+This is the core of `net explain`; nothing here calls AWS. Each pair of client and HSM is checked in both directions:
+the request to the HSM's port, and the reply to the port that the client chose. The request passes the client's security
+groups, network ACLs, route tables, any peering, transit gateway, VPN or Direct Connect link, and the HSM's security
+groups. The reply passes the same kinds of hops, except the security groups. The check continues past a hop that blocks,
+so the result lists all problems of a pair.
 
-    client ─ sg ─ acl ─ route table ─ peering | transit gateway | VPN, Direct Connect ─ acl ─ sg ─ HSM     forward
-    HSM ─ acl ─ route table ─ ... ─ acl ─ client                                                          reply
+The verdict is that of the worst finding: blocked, then unknown, then degraded. What could not be read is unknown, never
+reachable or blocked, and the finding names the IAM action that would read it or the account that hides it. Findings
+also say what a snapshot cannot show, such as what a firewall appliance or the customer's own routers do.
 
-The verdict is the worst finding: blocked, then unknown, then degraded. What could not be read is unknown, and the
-finding names the IAM action that would read it, or the account that hides it; it never counts as reachable or as
-blocked. Nothing here calls AWS: the input is a snapshot. Findings also say what a snapshot cannot show, such as what a
-firewall appliance or the customer's own routers do.
-
-Each module has the rules for one kind of AWS resource: `security_group`, `acl`, `route`, `peering`,
-`transit_gateway`, `vpn`, `direct_connect`. `vpc_path` and `transit_path` follow packets.
+`vpc_path` and `transit_path` follow the packets. The rules for each kind of AWS resource are in `security_group`,
+`acl`, `route`, `peering`, `transit_gateway`, `vpn` and `direct_connect`.
 """
 
 from __future__ import annotations
@@ -70,14 +67,18 @@ class Question:
     subnet_ids: tuple[str, ...] = ()
     """The subnets of the cluster."""
     hsm_interfaces: frozenset[str] = frozenset()
-    """The interfaces of all its HSMs."""
+    """The interface ids of all the cluster's HSMs, which never count as clients."""
 
 
 def explain(
-    snapshot: Snapshot, client: Client, question: Question, open_paths: OpenPaths | None = None
+    snapshot: Snapshot, client: Client, query: Question, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
-    """Return the answer for each port; `open_paths` saves work if there are many questions about one snapshot."""
-    check = _Check(snapshot, as_range(snapshot, client, question.family), question, open_paths)
+    """Return the result for each port of the query.
+
+    Args:
+        open_paths: A cache of paths without findings, which saves work over many queries about one snapshot.
+    """
+    check = _Check(snapshot, as_range(snapshot, client, query.family), query, open_paths)
     if check.client.cidr is not None:
         return check.of_range(check.client.cidr)
     if client.kind is ClientKind.GROUP:
@@ -88,19 +89,19 @@ def explain(
 class _Check:
     """The check of one client against one HSM; its methods return a result for each port."""
 
-    def __init__(self, snapshot: Snapshot, client: Client, question: Question, open_paths: OpenPaths | None) -> None:
+    def __init__(self, snapshot: Snapshot, client: Client, query: Question, open_paths: OpenPaths | None) -> None:
         self.client = client
         self._snapshot = snapshot
-        self._question = question
+        self._query = query
         self._open_paths = open_paths
         self._reply_ports = ephemeral_ports(platform_of(snapshot, client))
-        self._hsm, hsm_findings = locate_hsm(snapshot, question.hsm, question.family, question.group_id)
+        self._hsm, hsm_findings = locate_hsm(snapshot, query.hsm, query.family, query.group_id)
         self._hsm_findings = tuple(add_reason(snapshot.accounts, finding) for finding in hsm_findings)
 
     def of_host(self, host: Client) -> tuple[PairResult, ...]:
         """Check an instance, an interface or an address."""
-        end, findings = locate_client(self._snapshot, host, self._question.family, self._hsm)
-        return self._of_end(end, _Ends(host.name, findings, self._hsm_findings))
+        end, findings = locate_client(self._snapshot, host, self._query.family, self._hsm)
+        return self._check_endpoint(end, _EndFindings(host.name, findings, self._hsm_findings))
 
     def of_group(self) -> tuple[PairResult, ...]:
         """Check the members of a security group."""
@@ -109,10 +110,10 @@ class _Check:
             return self._unchecked_results(
                 not_read("NetworkInterfaces", f"the list of interfaces with {name}", Direction.BOTH)
             )
-        members = members_of_group(self._snapshot, name, self._question.family, self._question.hsm_interfaces)
+        members = members_of_group(self._snapshot, name, self._query.family, self._query.hsm_interfaces)
         if not members:
-            return self._unchecked_results(_no_members(name, self._question.family))
-        return self._merge_results(self._of_members(members))
+            return self._unchecked_results(_no_members_finding(name, self._query.family))
+        return self._merge_results(self._check_members(members))
 
     def of_range(self, cidr: Cidr) -> tuple[PairResult, ...]:
         """Split the range where rules or routes may differ; check the members of each part, else its first address."""
@@ -122,17 +123,18 @@ class _Check:
             return self._unchecked_results(too_fragmented(self.client.name))
         results: dict[Cidr, tuple[PairResult, ...]] = {}
         for part in tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts:
-            members = members_of_range(self._snapshot, self.client, part, self._question.hsm_interfaces)
-            if members and part.family == self._question.family:
-                results |= self._of_members(members)
+            members = members_of_range(self._snapshot, self.client, part, self._query.hsm_interfaces)
+            if members and part.family == self._query.family:
+                results |= self._check_members(members)
             else:
                 stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), cidr=None, address=part.address)
                 results[part] = self.of_host(stand_in)
         return self._merge_results(results)
 
-    def _of_members(self, members: Sequence[Endpoint]) -> dict[Cidr, tuple[PairResult, ...]]:
+    def _check_members(self, members: Sequence[Endpoint]) -> dict[Cidr, tuple[PairResult, ...]]:
         return {
-            member.address.host: self._of_end(member, _Ends(member.name, (), self._hsm_findings)) for member in members
+            member.address.host: self._check_endpoint(member, _EndFindings(member.name, (), self._hsm_findings))
+            for member in members
         }
 
     def _merge_results(self, results: Mapping[Cidr, tuple[PairResult, ...]]) -> tuple[PairResult, ...]:
@@ -140,66 +142,75 @@ class _Check:
         return tuple(merge_parts(self.client.name, dict(zip(results, pairs, strict=True))) for pairs in by_port)
 
     def _unchecked_results(self, reason: NetFinding) -> tuple[PairResult, ...]:
-        return self._of_end(None, _Ends(self.client.name, (reason,)))
+        """Return results without a path, whose finding says why the client could not be checked."""
+        return self._check_endpoint(None, _EndFindings(self.client.name, (reason,)))
 
-    def _of_end(self, end: Endpoint | None, ends: _Ends) -> tuple[PairResult, ...]:
+    def _check_endpoint(self, end: Endpoint | None, ends: _EndFindings) -> tuple[PairResult, ...]:
+        """Check the paths from one located client. If either end was not found, only report why."""
         hsm = self._hsm
         named_findings = tuple(add_reason(self._snapshot.accounts, finding) for finding in ends.client_findings)
         ends = ends._replace(client_findings=named_findings)
         if end is None or hsm is None:
-            return tuple(_pair_result(self._question, port, ends) for port in self._question.ports)
+            return tuple(_pair_result(self._query, port, ends) for port in self._query.ports)
         if leaves_as_node(self._snapshot, end, hsm):
-            return self._of_pod(end, hsm, ends)
-        ports = (self._question.ports, self._reply_ports)
+            return self._check_pod(end, hsm, ends)
+        ports = (self._query.ports, self._reply_ports)
         if self._open_paths and not ends.client_findings and not ends.hsm_findings:
             pairs = self._open_paths.find(end, hsm, ports)
             if pairs:
                 return pairs
-        pairs = self._of_every_way(as_client(self._snapshot, end, self.client), hsm, ends)
+        pairs = self._check_all_alternatives(as_client(self._snapshot, end, self.client), hsm, ends)
         if self._open_paths:
             self._open_paths.add(end, hsm, ports, pairs)
         return pairs
 
-    def _of_pod(self, pod: Endpoint, hsm: Endpoint, ends: _Ends) -> tuple[PairResult, ...]:
-        """Check the node's address and the pod's own; if only one of them works, the result is unknown."""
+    def _check_pod(self, pod: Endpoint, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
+        """Check a Kubernetes pod with its node's address and its own; if only one works, the result is unknown."""
         node = node_of(self._snapshot, pod)
         ends = ends._replace(client_findings=(*ends.client_findings, source_translated(pod, node)))
-        as_pod = self._of_every_way(as_client(self._snapshot, pod, self.client), hsm, ends)
+        as_pod = self._check_all_alternatives(as_client(self._snapshot, pod, self.client), hsm, ends)
         if node is None:
             as_node = self._unchecked_results(
                 not_read("NetworkInterfaces", f"the node of {pod.name}", Direction.FORWARD)
             )
         elif self.client.kind in (ClientKind.IP, ClientKind.ENI):
-            as_node = self._of_every_way(node, hsm, ends)
+            as_node = self._check_all_alternatives(node, hsm, ends)
         else:
-            as_node = self._of_every_way(as_whole_subnet(node), hsm, ends)
-        return tuple(_node_or_pod(*results) for results in zip(as_node, as_pod, strict=True))
+            as_node = self._check_all_alternatives(as_whole_subnet(node), hsm, ends)
+        return tuple(_merge_node_and_pod_results(*results) for results in zip(as_node, as_pod, strict=True))
 
-    def _of_every_way(self, client: Endpoint, hsm: Endpoint, ends: _Ends) -> tuple[PairResult, ...]:
-        """Judge every way. If that through a public NAT gateway is blocked, a route that avoids it is missing."""
-        cluster = as_cluster(self._snapshot, hsm, self._question.group_id, self._question.subnet_ids)
+    def _check_all_alternatives(self, client: Endpoint, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
+        """Check each alternative path that AWS may choose, and merge the results.
+
+        If every path is blocked behind a public NAT gateway, check again with the gateway as a dead end, so that the
+        finding is the missing route around it.
+        """
+        cluster = as_cluster(self._snapshot, hsm, self._query.group_id, self._query.subnet_ids)
         flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=cluster)
         forward, reply = _follow_both(self._snapshot, flow)
-        results = [_check_paths(forward, reply, self._question, ends, self._reply_ports)]
+        results = [_check_paths(forward, reply, self._query, ends, self._reply_ports)]
         for way in range(1, max(forward.ways, reply.ways)):
             paths = _follow_both(self._snapshot, flow._replace(way=way))
-            results.append(_check_paths(*paths, self._question, ends, self._reply_ports))
+            results.append(_check_paths(*paths, self._query, ends, self._reply_ports))
         if all(_blocked_behind_public_nat(forward, pair) for pairs in results for pair in pairs):
             paths = _follow_both(self._snapshot, flow._replace(avoids_public_nat=True))
-            return _check_paths(*paths, self._question, ends, self._reply_ports)
+            return _check_paths(*paths, self._query, ends, self._reply_ports)
         if len(results) == 1:
             return results[0]
         return tuple(either(pairs, NetSeverity.DEGRADED) for pairs in zip(*results, strict=True))
 
 
-def _node_or_pod(as_node: PairResult, as_pod: PairResult) -> PairResult:
+def _merge_node_and_pod_results(as_node: PairResult, as_pod: PairResult) -> PairResult:
     if as_node.verdict is NetVerdict.BLOCKED and as_pod.verdict is NetVerdict.BLOCKED:
         return as_node
     return either((as_node, as_pod), NetSeverity.UNKNOWN)
 
 
 def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
-    """Return whether a hop from the gateway on stops the request or the reply; the ends themselves do not count."""
+    """Return whether the path passes a public NAT gateway and is blocked after it or on the way back.
+
+    Findings about the client or the HSM themselves do not count.
+    """
     if forward.public_nat_step is None:
         return False
     hops_before_steps = 2 if forward.sender.interface else 1  # the client and its security groups
@@ -207,7 +218,7 @@ def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
     return any(hop.verdict is NetVerdict.BLOCKED for hop in hops)
 
 
-def _no_members(group_id: str, family: int) -> NetFinding:
+def _no_members_finding(group_id: str, family: int) -> NetFinding:
     return make_finding(
         FindingCode.CLIENT_NOT_FOUND,
         Direction.BOTH,
@@ -219,14 +230,15 @@ def _no_members(group_id: str, family: int) -> NetFinding:
 
 
 def _check_paths(
-    forward: PacketPath, reply: PacketPath, question: Question, ends: _Ends, reply_ports: PortRange
+    forward: PacketPath, reply: PacketPath, query: Question, ends: _EndFindings, reply_ports: PortRange
 ) -> tuple[PairResult, ...]:
+    """Evaluate the request and reply paths for each port of the query."""
     remarks = tuple(path_remarks(forward.sender, forward, reply))
     reply_hops = tuple(_add_reasons(forward, reply.hops_for_ports(reply_ports)))
     pairs = []
-    for port in question.ports:
+    for port in query.ports:
         forward_hops = tuple(_add_reasons(forward, _check_first_packet(forward.snapshot, forward, port)))
-        pairs.append(_pair_result(question, port, ends, forward_hops, reply_hops, remarks))
+        pairs.append(_pair_result(query, port, ends, forward_hops, reply_hops, remarks))
     return tuple(pairs)
 
 
@@ -240,8 +252,8 @@ def _add_reasons(forward: PacketPath, hops: Iterable[CheckedHop]) -> Iterator[Ch
             yield make_hop(hop.kind, hop.id, named, hop.leads_to), named
 
 
-class _Ends(NamedTuple):
-    """Findings about the client and the HSM themselves."""
+class _EndFindings(NamedTuple):
+    """The client's name, and the findings about the client and the HSM themselves."""
 
     client: str
     client_findings: tuple[NetFinding, ...]
@@ -266,7 +278,10 @@ def _follow_both(snapshot: Snapshot, flow: PacketFlow) -> tuple[PacketPath, Pack
 
 
 def _hidden_connection(reply: PacketPath) -> str:
-    """Return another account's gateway or peering at which the reply is lost from sight; a VPC may be behind it."""
+    """Return the id of another account's gateway or peering beyond which the reply cannot be followed.
+
+    The client may be in a VPC behind it. The result is empty if there is none.
+    """
     if reply.site_gateway:
         return ""
     connection_ids = [step.id for step in reply.steps if step.kind in (HopKind.TRANSIT_GATEWAY, HopKind.PEERING)]
@@ -296,9 +311,9 @@ def _group_hop(opening: Opening, *findings: NetFinding | None) -> CheckedHop:
 
 
 def _pair_result(
-    question: Question,
+    query: Question,
     port: int,
-    ends: _Ends,
+    ends: _EndFindings,
     forward: Sequence[CheckedHop] = (),
     reply: Sequence[CheckedHop] = (),
     remarks: Sequence[NetFinding] = (),
@@ -307,12 +322,12 @@ def _pair_result(
     forward_findings = (*ends.client_findings, *_findings_of(forward), *ends.hsm_findings)
     findings = (*merge_directions(causes_first(forward_findings), causes_first(_findings_of(reply))), *remarks)
     client = make_hop(HopKind.CLIENT, ends.client, ends.client_findings)
-    hsm = make_hop(HopKind.HSM, question.hsm.hsm_id, ends.hsm_findings)
+    hsm = make_hop(HopKind.HSM, query.hsm.hsm_id, ends.hsm_findings)
     return PairResult(
         client=ends.client,
-        hsm=question.hsm.hsm_id,
+        hsm=query.hsm.hsm_id,
         port=port,
-        family=question.family,
+        family=query.family,
         verdict=verdict_of(findings),
         findings=findings,
         forward=NetPath(direction=Direction.FORWARD, hops=(client, *(hop for hop, _ in forward), hsm)),
@@ -366,7 +381,7 @@ CAUSES: Mapping[FindingCode, frozenset[FindingCode]] = {
 
 
 def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
-    """Mark the causes among one direction's findings, and move each before what it explains."""
+    """Mark the causes among one direction's findings, and move each before the finding that it explains."""
     if len(findings) < 2:
         return tuple(findings)
     consequence_index_of_cause: dict[int, int] = {}
@@ -378,7 +393,7 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
                 marked[index] = replace(finding, cause_of=consequence.code)
 
     for index, consequence_index in consequence_index_of_cause.items():
-        if _repairs(marked[index], findings[consequence_index]):
+        if _cause_fix_is_enough(marked[index], findings[consequence_index]):
             marked[consequence_index] = marked[consequence_index].with_fix_of(marked[index])
 
     def position(index: int) -> tuple[int, int, int]:
@@ -390,8 +405,12 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
     return tuple(marked[index] for index in order)
 
 
-def _repairs(cause: NetFinding, consequence: NetFinding) -> bool:
-    """Return whether the consequence needs no step of its own for now: it has none, or propagation brings its route."""
+def _cause_fix_is_enough(cause: NetFinding, consequence: NetFinding) -> bool:
+    """Return whether the cause's fix should replace that of the consequence.
+
+    That is so if the cause blocks, and either the consequence's fix changes nothing or propagation brings its missing
+    route.
+    """
     brings_route = cause.code is FindingCode.VGW_PROPAGATION_OFF and consequence.code is FindingCode.RT_NO_ROUTE
     return cause.blocks and (consequence.only_shows_details or brings_route)
 
@@ -416,10 +435,10 @@ A virtual interface may allow more.
 
 
 def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """Yield the remarks on the two directions."""
-    yield from _appliance_mode(forward, reply)
-    yield from _asymmetry(forward, reply)
-    yield from _packet_size(forward, reply)
+    """Yield the findings about the path as a whole: appliance mode, asymmetry, MTU, on-premises devices."""
+    yield from _check_appliance_mode(forward, reply)
+    yield from _check_asymmetry(forward, reply)
+    yield from _check_mtu(forward, reply)
     if not client.vpc_id:
         yield make_finding(
             FindingCode.ONPREM_UNVERIFIABLE,
@@ -430,8 +449,8 @@ def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> It
         )
 
 
-def _appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """Yield the attachments through which request and reply get to different appliances of one VPC."""
+def _check_appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
+    """Report attachments without appliance mode, if request and reply pass different appliances."""
     if _appliances(forward) != _appliances(reply):
         for attachment in forward.inspections:
             if attachment in reply.inspections and not attachment.appliance_mode:
@@ -442,8 +461,8 @@ def _appliances(path: PacketPath) -> set[str]:
     return {step.id for step in path.steps if step.kind is HopKind.APPLIANCE}
 
 
-def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """Judge different paths for request and reply: a stateful appliance on only one of them drops packets."""
+def _check_asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
+    """Report different paths for request and reply; a stateful appliance on only one of them drops packets."""
     if forward.via == reply.via or forward.blocked or reply.blocked or forward.has_unknown_source:
         return
     findings = (add_reason(path.snapshot.accounts, finding) for path in (forward, reply) for finding in path.findings)
@@ -462,7 +481,7 @@ def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     yield finding
 
 
-def _packet_size(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
+def _check_mtu(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
     """Report a hop that allows smaller packets than the ends send: TCP connects, but TLS may hang."""
     kinds = {step.kind for path in (forward, reply) for step in path.steps}
     for limiting_kinds, size in _MTUS:

@@ -1,10 +1,12 @@
-"""Find unregistered sources that security groups, ACLs and routes allow to reach the HSMs.
+"""Finds the unregistered sources that security groups, ACLs and routes allow to reach the HSMs.
 
-The HSMs' security groups allow prefixes and other groups. Every part of such a prefix is checked from every place that
-may use it: a subnet of the snapshot, or a network outside AWS. Every interface with an allowed group is checked too.
-`explain` evaluates each path. In a subnet, the check assumes a new interface whose own group allows all outgoing
-traffic: anyone who may start an instance there can choose such a group. What is missing in the snapshot is unknown; it
-never means that nobody has access.
+This is the analysis of `net exposure`, on a snapshot of the AWS network configuration. The HSMs' security groups allow
+prefixes and other groups. Every part of such a prefix is checked from every place that may use it: a subnet of the
+snapshot, or a network outside AWS. Every interface with an allowed group is checked too. `explain` evaluates each path.
+
+In a subnet, the check assumes a new interface whose own group allows all outgoing traffic, because anyone who may start
+an instance there can choose such a group. Data that is missing in the snapshot is reported as a "gap"; it never means
+that nobody has access.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ class AccessSource:
     place: str
     """Its subnet, "" outside AWS."""
     instance_id: str = ""
-    """Of an interface that is attached to one."""
+    """The instance that the interface is attached to; empty if there is none."""
     address: str = ""
     """An interface's primary address."""
 
@@ -64,7 +66,7 @@ class AccessFound:
     sure: bool
     """Whether the path is open; otherwise part of it is unknown."""
     reaches: tuple[tuple[str, int], ...]
-    """HSM and port."""
+    """The pairs of HSM id and port that the source can reach."""
     group_ids: tuple[str, ...]
     """The HSMs' security groups that allow it."""
     why: NetFinding | None = None
@@ -76,18 +78,20 @@ class Exposure:
     """All unregistered sources, and what could not be checked."""
 
     opened: tuple[AccessFound, ...]
+    """The sources that can, or perhaps can, reach an HSM."""
     gaps: tuple[NetFinding, ...]
+    """Findings about what could not be checked."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Registered:
-    """The clients that may reach the HSMs."""
+    """The clients that are meant to reach the HSMs, and the HSMs themselves."""
 
     clients: tuple[Client, ...]
     hsms: tuple[Hsm, ...]
 
     def has(self, interface: Interface) -> bool:
-        """Whether the interface belongs to a registered client or to an HSM."""
+        """Return whether the interface belongs to a registered client or to an HSM."""
         registered_ids = {*(hsm.eni_id for hsm in self.hsms), *(client.name for client in self.clients)}
         addresses = [client.address for client in self.clients if client.address is not None]
         ranges = [client.cidr for client in self.clients if client.cidr is not None]
@@ -97,7 +101,7 @@ class Registered:
         return any(map(interface.answers, addresses)) or any(map(interface.address_in, ranges))
 
     def prefixes(self, snapshot: Snapshot) -> tuple[Cidr, ...]:
-        """All their addresses."""
+        """Return the addresses of all registered clients and HSMs, as few prefixes as possible."""
         interfaces = [interface for interface in (snapshot.interfaces or {}).values() if self.has(interface)]
         interface_addresses = [address.host for interface in interfaces for address in interface.addresses]
         client_addresses = [client.address.host for client in self.clients if client.address is not None]
@@ -128,13 +132,15 @@ def find_exposure(
                     Direction.FORWARD,
                 )
             )
-        question = Question(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports)
-        for source, pairs in _check_sources(snapshot, registered, allowed, prefixes, question, gaps):
+        query = Question(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports)
+        for source, pairs in _check_sources(snapshot, registered, allowed, prefixes, query, gaps):
             pairs_by_source.setdefault(source, []).extend(
                 pair for pair in pairs if pair.verdict is not NetVerdict.BLOCKED
             )
     accesses = [
-        _access_found(snapshot, registered, source, pairs) for source, pairs in sorted(pairs_by_source.items()) if pairs
+        _summarize_access(snapshot, registered, source, pairs)
+        for source, pairs in sorted(pairs_by_source.items())
+        if pairs
     ]
     return Exposure(
         opened=tuple(accesses), gaps=tuple(dict.fromkeys(add_reason(snapshot.accounts, gap) for gap in gaps))
@@ -142,7 +148,10 @@ def find_exposure(
 
 
 def _hidden_members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[NetFinding]:
-    """The allowed groups of other accounts; AWS lists none of their members, so an empty list proves nothing."""
+    """Yield a gap for each allowed security group of an account that was not read.
+
+    AWS lists none of its members, so an empty list proves nothing.
+    """
     for group_id in sorted(group_ids - {client.name for client in registered.clients}):
         if snapshot.accounts.hides_members(group_id):
             consequence = "its members cannot be listed, and the HSMs' security group admits them"
@@ -150,7 +159,10 @@ def _hidden_members(snapshot: Snapshot, registered: Registered, group_ids: froze
 
 
 def admits_group_of_unknown_owner(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> bool:
-    """Whether an allowed group may be another account's; files of older versions do not name a group's owner."""
+    """Return whether the HSMs allow a security group that may belong to another account.
+
+    Snapshot files of older versions do not name a group's owner.
+    """
     by_hsm = [_allowed_sources(snapshot, hsm, ports) for hsm in registered.hsms]
     group_ids = {group_id for allowed in by_hsm for group_id in allowed.member_ids}
     group_ids -= {client.name for client in registered.clients}
@@ -158,13 +170,14 @@ def admits_group_of_unknown_owner(snapshot: Snapshot, registered: Registered, po
 
 
 def allowed_clients(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> tuple[Client, ...]:
-    """Everything that the HSMs' security groups allow, as clients whose paths must be collected too."""
+    """Return the ranges and interfaces that the HSMs' security groups allow, as clients to collect paths for."""
     by_hsm = [_allowed_sources(snapshot, hsm, ports) for hsm in registered.hsms if hsm.eni_id]
     cidrs = collapse(cidr for allowed in by_hsm for cidr in allowed.cidrs)
     ranges = [Client(kind=ClientKind.CIDR, name=str(cidr), cidr=cidr) for cidr in cidrs]
     member_ids = frozenset(group_id for allowed in by_hsm for group_id in allowed.member_ids)
     members = [
-        Client(kind=ClientKind.ENI, name=interface.id) for interface in _members(snapshot, registered, member_ids)
+        Client(kind=ClientKind.ENI, name=interface.id)
+        for interface in _unregistered_members(snapshot, registered, member_ids)
     ]
     return (*ranges, *members)
 
@@ -175,6 +188,7 @@ class _AllowedSources:
 
     cidrs: tuple[Cidr, ...] = ()
     member_ids: frozenset[str] = frozenset()
+    """The ids of the security groups whose members are allowed."""
     gaps: tuple[NetFinding, ...] = ()
 
 
@@ -212,10 +226,15 @@ def _check_sources(
     registered: Registered,
     allowed: _AllowedSources,
     prefixes: Sequence[Cidr],
-    question: Question,
+    query: Question,
     gaps: list[NetFinding],
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
-    """Check every allowed source; yields it with its results."""
+    """Yield each allowed, unregistered source with the analysis of its paths to one HSM.
+
+    Args:
+        prefixes: The addresses of the registered clients and HSMs, which are skipped.
+        gaps: A list to which findings about missing data are appended.
+    """
     boundaries = [*snapshot.prefixes(), *(cidr for subnet in snapshot.subnets.values() for cidr in subnet.cidrs)]
     for cidr in allowed.cidrs:
         try:
@@ -226,8 +245,8 @@ def _check_sources(
         for part in parts:
             if not any(registered_prefix.covers(part) for registered_prefix in prefixes):
                 gaps.extend(_unread_subnets(snapshot, part))
-                yield from _check_range(snapshot, part, replace(question, family=part.family))
-    for interface in _members(snapshot, registered, allowed.member_ids):
+                yield from _check_range(snapshot, part, replace(query, family=part.family))
+    for interface in _unregistered_members(snapshot, registered, allowed.member_ids):
         source = AccessSource(
             kind=AccessSourceKind.INTERFACE,
             name=interface.id,
@@ -237,11 +256,11 @@ def _check_sources(
         )
         client = Client(kind=ClientKind.ENI, name=interface.id)
         for family in {address.family for address in interface.addresses}:
-            yield source, explain(snapshot, client, replace(question, family=family))
+            yield source, explain(snapshot, client, replace(query, family=family))
 
 
 def _unread_subnets(snapshot: Snapshot, part: Cidr) -> Iterator[NetFinding]:
-    """Missing data: a VPC contains these addresses, but none of its subnets were read, or its owner hides some."""
+    """Yield a gap if a VPC contains these addresses, but its subnets were not read or are partly hidden."""
     vpcs_with_subnets = {subnet.vpc_id for subnet in snapshot.subnets.values()}
     for vpc in snapshot.vpcs.values():
         if vpc.cidr_of(part.address) and vpc.id not in vpcs_with_subnets:
@@ -251,8 +270,11 @@ def _unread_subnets(snapshot: Snapshot, part: Cidr) -> Iterator[NetFinding]:
             yield in_other_account(snapshot.accounts, vpc.id, consequence, Direction.FORWARD)
 
 
-def _members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[Interface]:
-    """The unregistered members of these groups; KMS puts the interfaces of a key store into its cluster's own group."""
+def _unregistered_members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[Interface]:
+    """Yield the unregistered interfaces that have one of these security groups.
+
+    The interfaces of a KMS custom key store are left out: KMS puts them into the cluster's own group.
+    """
     interfaces = snapshot.interfaces or {}
     hsm_interfaces = (interfaces[hsm.eni_id] for hsm in registered.hsms if hsm.eni_id in interfaces)
     hsm_group_ids = {group_id for interface in hsm_interfaces for group_id in interface.group_ids or ()}
@@ -264,7 +286,7 @@ def _members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[st
 
 
 def _check_range(
-    snapshot: Snapshot, part: Cidr, question: Question
+    snapshot: Snapshot, part: Cidr, query: Question
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Check these addresses from every subnet that contains them, or from outside AWS if no VPC has them."""
     subnets = [subnet for subnet in snapshot.subnets.values() if any(cidr.covers(part) for cidr in subnet.cidrs)]
@@ -286,10 +308,10 @@ def _check_range(
             groups={**snapshot.groups, _NEW_INTERFACE: _GROUP_OF_NEW_INTERFACE},
         )
         source = AccessSource(kind=AccessSourceKind.RANGE, name=str(part), place=subnet.id)
-        yield source, explain(with_new_interface, Client(kind=ClientKind.ENI, name=_NEW_INTERFACE), question)
+        yield source, explain(with_new_interface, Client(kind=ClientKind.ENI, name=_NEW_INTERFACE), query)
     if not subnets and not any(vpc.cidr_of(part.address) for vpc in snapshot.vpcs.values()):
         site = Client(kind=ClientKind.CIDR, name=str(part), address=part.address)
-        pairs = tuple(_unknown_if_unread(snapshot, pair) for pair in explain(snapshot, site, question))
+        pairs = tuple(_unknown_if_unread(snapshot, pair) for pair in explain(snapshot, site, query))
         yield AccessSource(kind=AccessSourceKind.RANGE, name=str(part), place=""), pairs
 
 
@@ -303,7 +325,7 @@ def _unknown_if_unread(snapshot: Snapshot, pair: PairResult) -> PairResult:
     return pair
 
 
-def _access_found(
+def _summarize_access(
     snapshot: Snapshot, registered: Registered, source: AccessSource, pairs: Sequence[PairResult]
 ) -> AccessFound:
     certain_pairs = [pair for pair in pairs if pair.verdict is not NetVerdict.UNKNOWN]

@@ -1,6 +1,12 @@
-"""Results of a check for one client and one HSM: the verdict, the findings, and both paths hop by hop.
+"""Defines the results of the network analysis for one client and one HSM: verdict, findings and hops.
 
-A finding has the severity of its code, unless a rule lowers it, for example for a dead tunnel beside a healthy one.
+The rules in this folder report each problem or remark as a `NetFinding`, built with `make_finding`. A `PairResult`
+gathers the findings for one client, HSM, port and IP version, with the request and reply paths; `net explain` prints
+it.
+
+A finding has the default severity of its code unless a rule lowers it, for example for a dead VPN tunnel beside a
+healthy one. In the codes, RT is a route table, PCX a VPC peering, SG a security group, TGW a transit gateway, VGW a
+virtual private gateway and DX Direct Connect.
 """
 
 from __future__ import annotations
@@ -161,7 +167,7 @@ class NetVerdict(Scale):
 
     @property
     def untested_word(self) -> str:
-        """Return the word for people if no probe has run: the configuration can only allow a path."""
+        """The word to show if no connection was tested: the configuration can only "allow" a path."""
         return "allowed" if self is NetVerdict.REACHABLE else self.value
 
 
@@ -184,19 +190,19 @@ class Direction(StrEnum):
 
 
 class FixStep(NamedTuple):
-    """One AWS CLI command of a fix, before `runnable_fixes` fits it to the others."""
+    """One AWS CLI command of a fix, before `runnable_fixes.py` reconciles it with the other fixes."""
 
     command: AwsCommand
     creates: tuple[str, ...] = ()
-    """Names what can exist only once, if different commands could create it."""
+    """A key for the resource that the command creates, if other commands could create the same one."""
     numbered_in: tuple[str, bool] = ("", False)
     """For a new rule of a network ACL: the ACL, and whether the rule is outbound."""
     free_numbers: tuple[int, ...] | None = None
-    """The numbers that such a rule can have, best first."""
+    """The rule numbers that a new ACL rule could use, best first; None for other commands."""
 
     @property
     def identity(self) -> object:
-        """Return a value that is equal for steps of which only one can be run."""
+        """A key that is equal for steps of which only one can be run."""
         return self.creates or self
 
     def with_number(self, number: int) -> AwsCommand:
@@ -213,7 +219,7 @@ class NetFinding:
     direction: Direction
     sentence: str
     evidence: tuple[str, ...]
-    """Ids of the resources that show it."""
+    """The ids of the AWS resources that the finding is based on."""
     fix: str
     """A command for the operator; hsmctl does not run it."""
     cause_of: FindingCode | None = None
@@ -223,12 +229,13 @@ class NetFinding:
     ranges: tuple[str, ...] = ()
     """If the client is an address range: the parts that this concerns."""
     steps: tuple[FixStep, ...] = ()
-    """If the fix changes or reads AWS: the step for this path, then those that make it last."""
+    """The AWS CLI commands of the fix, if it has any. The first repairs this path. Further ones cover other addresses,
+    such as those of future HSMs."""
     fix_at: str = ""
     """The resource in whose account and region the steps are run."""
     account: str = ""
     region: str = ""
-    """Where the fix must be run; "" if that is unknown or does not matter."""
+    """The region in which the fix must be run; like `account`, empty if unknown or irrelevant."""
 
     def with_fix_of(self, cause: NetFinding) -> NetFinding:
         """Return this finding with the fix of the one that explains it."""
@@ -248,7 +255,7 @@ class NetFinding:
 
     @property
     def decides(self) -> bool:
-        """Return whether it changes the verdict to something other than reachable."""
+        """Whether the finding keeps the verdict from being reachable."""
         return self.severity in (NetSeverity.BLOCK, NetSeverity.UNKNOWN, NetSeverity.DEGRADED)
 
 
@@ -313,7 +320,7 @@ class PairResult:
 
     @property
     def link(self) -> str:
-        """Return what the client connects through; empty if the path is not known."""
+        """The type of connection between client and HSM, such as "VPN" or "same VPC"; empty if unknown."""
         kinds = {hop.kind for hop in self.forward.hops}
         for kind, name in _LINKS.items():
             if kind in kinds:
@@ -373,7 +380,13 @@ def make_finding(
     fix_at: str = "",
     cause_of: FindingCode | None = None,
 ) -> NetFinding:
-    """Make a finding with the severity of its code; by default its fix is run where its first evidence is."""
+    """Create a finding with the default severity of its code.
+
+    Args:
+        evidence: The ids of the AWS resources that the finding is based on.
+        fix: A command or advice, or the steps of a fix that needs AWS CLI commands.
+        fix_at: The resource in whose account and region the fix must be run; by default the first of `evidence`.
+    """
     resources = tuple(evidence)
     steps: tuple[FixStep, ...] = ()
     if isinstance(fix, list):
@@ -412,7 +425,10 @@ def aws_command(*words: str) -> AwsCommand:
 
 
 def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
-    """Merge the results for a range: verdict and paths of its worst part, and every finding with its parts."""
+    """Merge the results for the parts of an address range into one result for the client `name`.
+
+    It has the verdict and paths of the worst part, and every finding with the parts that it concerns.
+    """
     worst = max(parts.values(), key=lambda pair: pair.verdict.rank)
     findings: dict[tuple[object, ...], NetFinding] = {}
     parts_by_finding: dict[tuple[object, ...], list[Cidr]] = {}
@@ -420,7 +436,9 @@ def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
         for finding in pair.findings:
             findings.setdefault(_merge_key(finding), finding)
             parts_by_finding.setdefault(_merge_key(finding), []).append(cidr)
-    merged = tuple(replace(finding, ranges=_texts(parts_by_finding[key])) for key, finding in findings.items())
+    merged = tuple(
+        replace(finding, ranges=_collapsed_cidr_texts(parts_by_finding[key])) for key, finding in findings.items()
+    )
     return replace(worst, client=name, findings=merged)
 
 
@@ -441,5 +459,5 @@ def _merge_key(finding: NetFinding) -> tuple[object, ...]:
     return (finding.code, finding.severity, finding.direction, resources, finding.fix)
 
 
-def _texts(cidrs: Sequence[Cidr]) -> tuple[str, ...]:
+def _collapsed_cidr_texts(cidrs: Sequence[Cidr]) -> tuple[str, ...]:
     return tuple(str(cidr) for cidr in collapse(cidrs))

@@ -1,4 +1,9 @@
-"""The rule that lets a connection through a security group: one that lasts, and admits no more than is needed."""
+"""Builds the AWS CLI command that adds the security group rule which a blocked connection lacks.
+
+`security_group.py` puts the command into its finding; hsmctl does not run it. The rule should keep working when an HSM
+or a host is replaced, and allow no more than is needed. So it names an end's `own_group` (a security group that means
+only that client or cluster) where possible, and otherwise the end's `prefixes`.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from hsmctl.net.rules.finding import aws_command
 
 
 class GroupFix(NamedTuple):
-    """A command, and who else gets access by it."""
+    """The command of a fix, with a remark on who else would get access through it."""
 
     command: str
     remark: str = ""
@@ -21,54 +26,64 @@ class GroupFix(NamedTuple):
 
 
 def admit_client(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bool) -> GroupFix:
-    """The inbound rule: for the group that stands for the client, else for its addresses."""
+    """Return the fix that allows the client in the HSM's security group.
+
+    Args:
+        by_group: Whether the rule may name the client's security group instead of its addresses.
+    """
     if not hsm.group_ids:
-        return _without_groups(hsm)
+        return _describe_interface_fix(hsm)
     group_id = hsm.own_group or hsm.group_ids[0]
     if by_group and client.own_group:
-        return GroupFix(_command("ingress", group_id, port, _group(client.own_group)))
+        return GroupFix(_authorize_command("ingress", group_id, port, _group_argument(client.own_group)))
     if not client.prefixes[0].bits:
         remark = " Anyone who reaches an HSM can zeroize it, so admit a narrower range."
         return GroupFix(Command("net explain", cluster=SAME_CLUSTER, options={"--client": Blank("CIDR")}), remark)
-    command = _command("ingress", group_id, port, _ranges(client.prefixes))
+    command = _authorize_command("ingress", group_id, port, _ranges_argument(client.prefixes))
     if client.shared_with:
         return GroupFix(command, f" The fix also admits {client.shared_with}.")
     return GroupFix(command)
 
 
 def let_client_out(client: Endpoint, hsm: Endpoint, port: int, default_group: str, *, by_group: bool) -> GroupFix:
-    """The outbound rule: to the cluster's group, else to all its subnets."""
+    """Return the fix that lets the client's security group send to the cluster.
+
+    Args:
+        default_group: The id of the VPC's default group, which is changed only if the client has no other.
+        by_group: Whether the rule may name the cluster's security group instead of its subnets.
+    """
     if not client.group_ids:
-        return _without_groups(client)
+        return _describe_interface_fix(client)
     other_groups = (group_id for group_id in client.group_ids if group_id != default_group)
     group_id = client.own_group or next(other_groups, default_group)
     if by_group and hsm.own_group:
-        destination = _group(hsm.own_group)
+        destination = _group_argument(hsm.own_group)
     else:
-        destination = _ranges(hsm.prefixes)
-    command = _command("egress", group_id, port, destination)
+        destination = _ranges_argument(hsm.prefixes)
+    command = _authorize_command("egress", group_id, port, destination)
     if group_id == client.own_group:
         return GroupFix(command)
     return GroupFix(command, f" The fix also applies to any other member of {group_id}.")
 
 
-def _without_groups(end: Endpoint) -> GroupFix:
+def _describe_interface_fix(end: Endpoint) -> GroupFix:
+    """Return a command that only shows the interface, for an end without a known security group."""
     interface_id = end.interface.id if end.interface else end.name
     return GroupFix(aws_command("ec2", "describe-network-interfaces", "--network-interface-ids", interface_id))
 
 
-def _group(group_id: str) -> str:
+def _group_argument(group_id: str) -> str:
     return f"UserIdGroupPairs=[{{GroupId={group_id}}}]"
 
 
-def _ranges(prefixes: Sequence[Cidr]) -> str:
-    """Sorted, so that all HSMs of a cluster get the same command."""
+def _ranges_argument(prefixes: Sequence[Cidr]) -> str:
+    """Format prefixes for `--ip-permissions`, sorted so that all HSMs of a cluster get the same command."""
     if prefixes[0].family == 4:
         return "IpRanges=[" + ",".join(f"{{CidrIp={prefix}}}" for prefix in sorted(prefixes)) + "]"
     return "Ipv6Ranges=[" + ",".join(f"{{CidrIpv6={prefix}}}" for prefix in sorted(prefixes)) + "]"
 
 
-def _command(direction: str, group_id: str, port: int, peer: str) -> str:
+def _authorize_command(direction: str, group_id: str, port: int, peer: str) -> str:
     first, last = ports_to_open((port, port))
     permission = f"IpProtocol=tcp,FromPort={first},ToPort={last},{peer}"
     verb = f"authorize-security-group-{direction}"

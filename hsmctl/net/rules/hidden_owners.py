@@ -1,7 +1,8 @@
-"""Says why a part of a network was not read: the error of AWS, or its owner and the setting that gives access.
+"""Adds to a finding why part of the network was not read: AWS's error, or the account that owns it.
 
-The rules that follow a path only notice that something is missing in the snapshot. No policy of our own account would
-show another account's objects, so such a finding must not ask for a permission.
+The rules that follow a path only notice that something is missing in the snapshot, and `add_reason` completes their
+findings. If another account owns the resource, the fix is the setting that gives hsmctl access to that account. It must
+not be an IAM permission, because no policy in the caller's account shows another account's resources.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ _UNREAD = (FindingCode.PERMISSION_GAP, FindingCode.CROSS_ACCOUNT_OPAQUE)
 
 
 def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") -> NetFinding:
-    """A finding about missing data with its reason, such as the account that hides it; others stay as they are.
+    """Return a finding about missing data with the reason added; return other findings unchanged.
 
-    `client_place` is the client's VPC, or the gateway behind which it is.
+    Args:
+        client_place: The id of the client's VPC, or of the gateway that the client is behind.
     """
     if finding.code is FindingCode.CLIENT_NOT_FOUND:
-        return _client_elsewhere(accounts, finding)
+        return _add_possible_accounts(accounts, finding)
     if finding.code not in _UNREAD:
         return finding
     if finding.action:
@@ -45,7 +47,11 @@ def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") 
 
 
 def in_other_account(accounts: Accounts, identifier: str, consequence: str, direction: Direction) -> NetFinding:
-    """Finding: an object belongs to an account that was not read."""
+    """Return a finding that a resource belongs to an account that was not read.
+
+    Args:
+        consequence: A clause that says what was therefore not checked.
+    """
     owner = accounts.hidden_owner(identifier)
     return make_finding(
         FindingCode.CROSS_ACCOUNT_OPAQUE,
@@ -57,23 +63,24 @@ def in_other_account(accounts: Accounts, identifier: str, consequence: str, dire
 
 
 def unread_account(accounts: Accounts, account: str) -> str:
-    """`account 444455556666, which …`, with the reason why it was not read."""
+    """Return a phrase such as `account 444455556666, which …` that says why the account was not read."""
     if account in accounts.failures:
         return f"account {account}, which could not be read ({accounts.failures[account]})"
     return f"account {account}, which the context gives no access to"
 
 
-def _client_elsewhere(accounts: Accounts, not_found: NetFinding) -> NetFinding:
-    """The finding about a client that was not found, with the unread accounts that the HSMs' routes lead to."""
+def _add_possible_accounts(accounts: Accounts, not_found: NetFinding) -> NetFinding:
+    """Add to a "client not found" finding the unread accounts in which the client may be."""
     known_owners = tuple(filter(None, map(accounts.hidden_owner, not_found.evidence)))
     unread_accounts = known_owners or accounts.unread_neighbors
     if not unread_accounts:
         return not_found
-    sentence = f"{not_found.sentence} It may be in {_listed(accounts, unread_accounts)}; its address would show where."
+    candidates = _describe_unread_accounts(accounts, unread_accounts)
+    sentence = f"{not_found.sentence} It may be in {candidates}; its address would show where."
     return replace(not_found, sentence=sentence, fix=access_hint(unread_accounts[0]), steps=())
 
 
-def _listed(accounts: Accounts, unread_accounts: Sequence[str]) -> str:
+def _describe_unread_accounts(accounts: Accounts, unread_accounts: Sequence[str]) -> str:
     if len(unread_accounts) == 1:
         return unread_account(accounts, unread_accounts[0])
     return f"an account that was not read ({some(unread_accounts)})"

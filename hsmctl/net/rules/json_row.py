@@ -1,7 +1,8 @@
-"""Read the rows of a snapshot: JSON objects that may have any shape.
+"""Gives type-checked access to the JSON objects ("rows") of a network snapshot, which may have any shape.
 
-A null value counts as absent. A value of the wrong type is an error that names its place and type, but never its text,
-which may be a secret. The caller decides what an absent value means.
+The `read` methods of the network resources parse AWS's responses or a snapshot file through `Row`. A null value counts
+as absent, and the caller decides what that means; the `need*` methods raise `IncompleteRow` instead. A value of the
+wrong type raises an error that names its place and type, but never its text, which may be a secret.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ T = TypeVar("T")
 
 
 class IncompleteRow(UsageError):
-    """A row lacks a member that is needed to judge it; the other rows of the answer can still be used."""
+    """A row lacks a required field; the other rows of the response can still be used."""
 
 
 class Row(NamedTuple):
@@ -26,96 +27,98 @@ class Row(NamedTuple):
 
     value: Mapping[str, object]
     place: str
+    """The path to the object for error messages, such as `snapshot.Vpcs[0]`."""
 
     def has(self, key: str) -> bool:
-        """Whether the key is present with a value other than null."""
+        """Return whether the key is present with a value other than null."""
         return self.value.get(key) is not None
 
     def text(self, key: str) -> str:
-        """The text under the key, "" if absent."""
+        """Return the string under the key; empty if it is absent."""
         member = self.value.get(key, "")
         if isinstance(member, str):
             return member
-        return self._typed(key, str, "text") or ""
+        return self._get_typed(key, str, "text") or ""
 
     def need(self, key: str) -> str:
-        """The text under a key that must be present."""
+        """Return the string under the key; raise IncompleteRow if it is absent or empty."""
         text = self.text(key)
         if not text:
             raise incomplete(self.place, f"it has no {key}")
         return text
 
     def number(self, key: str) -> int | None:
-        """The whole number under the key, or None."""
+        """Return the integer under the key, or None."""
         member = self.value.get(key)
         if member is None:
             return None
-        return _number_of(member, f"{self.place}.{key}")
+        return _require_number(member, f"{self.place}.{key}")
 
     def flag(self, key: str) -> bool | None:
-        """True or false under the key, or None."""
-        return self._typed(key, bool, "true or false")
+        """Return the boolean under the key, or None."""
+        return self._get_typed(key, bool, "true or false")
 
     def row(self, key: str) -> Row:
-        """The object under the key, an empty one if absent."""
+        """Return the object under the key; an empty one if it is absent."""
         member = self.value.get(key)
         if member is None:
             member = {}
         return row_of(member, f"{self.place}.{key}")
 
     def rows(self, key: str) -> tuple[Row, ...]:
-        """The objects of the list under the key."""
+        """Return the objects in the list under the key; none if it is absent."""
         return tuple(row_of(value, place) for value, place in self._items(key))
 
     def need_rows(self, key: str) -> tuple[Row, ...]:
-        """The objects of a list that must be present, but may be empty."""
+        """Return the objects in a list that must be present, but may be empty."""
         if not self.has(key):
             raise incomplete(self.place, f"it has no {key}")
         return self.rows(key)
 
     def texts(self, key: str) -> tuple[str, ...]:
-        """The texts of the list under the key."""
-        return tuple(_text_of(value, place) for value, place in self._items(key))
+        """Return the strings in the list under the key."""
+        return tuple(_require_text(value, place) for value, place in self._items(key))
 
     def numbers(self, key: str) -> tuple[int, ...]:
-        """The whole numbers of the list under the key."""
-        return tuple(_number_of(value, place) for value, place in self._items(key))
+        """Return the integers in the list under the key."""
+        return tuple(_require_number(value, place) for value, place in self._items(key))
 
     def cidr(self, key: str) -> Cidr | None:
-        """The prefix under the key, or None."""
-        return self._parsed(key, Cidr.parse, "a prefix")
+        """Return the IP prefix under the key, or None."""
+        return self._get_parsed(key, Cidr.parse, "a prefix")
 
     def need_texts(self, key: str) -> tuple[str, ...]:
-        """The texts of a list that must be present, but may be empty."""
+        """Return the strings in a list that must be present, but may be empty."""
         if not self.has(key):
             raise incomplete(self.place, f"it has no {key}")
         return self.texts(key)
 
     def need_cidr(self, key: str) -> Cidr:
-        """The prefix under a key that must be present."""
+        """Return the IP prefix under a key that must be present."""
         return _parse(self.need(key), Cidr.parse, "a prefix", f"{self.place}.{key}")
 
     def address(self, key: str) -> Address | None:
-        """The address under the key, or None."""
-        return self._parsed(key, Address.parse, "an address")
+        """Return the IP address under the key, or None."""
+        return self._get_parsed(key, Address.parse, "an address")
 
     def cidrs(self, key: str, member: str) -> tuple[Cidr, ...]:
-        """The prefixes under `member` of each object of the list under the key."""
+        """Return the IP prefix under `member` of each object in the list under the key."""
         return tuple(row.need_cidr(member) for row in self.rows(key))
 
-    def _typed(self, key: str, kind: type[T], name: str) -> T | None:
+    def _get_typed(self, key: str, kind: type[T], type_description: str) -> T | None:
         member = self.value.get(key)
         if member is None or isinstance(member, kind):
             return member
-        raise malformed(f"{self.place}.{key}", f"it is {type(member).__name__}, not {name}")
+        raise malformed(f"{self.place}.{key}", f"it is {type(member).__name__}, not {type_description}")
 
-    def _parsed(self, key: str, parse: Callable[[str], T], name: str) -> T | None:
+    def _get_parsed(self, key: str, parse: Callable[[str], T], type_description: str) -> T | None:
         text = self.text(key)
         if text:
-            return _parse(text, parse, name, f"{self.place}.{key}")
+            return _parse(text, parse, type_description, f"{self.place}.{key}")
         return None
 
     def _items(self, key: str) -> tuple[tuple[object, str], ...]:
+        """Return each element of the list under the key, with its place in the document."""
         member = self.value.get(key)
         if member is None:
             return ()
@@ -125,10 +128,9 @@ class Row(NamedTuple):
 
 
 def row_of(value: object, place: str) -> Row:
-    """A value that must be a JSON object.
+    """Wrap a JSON object as a `Row`; `place` names it in error messages.
 
-    Raises:
-        UsageError: it is something else.
+    Raises UsageError if the value is not an object.
     """
     if not isinstance(value, (dict, Mapping)) or not all(map(isinstance, value, repeat(str))):
         raise malformed(place, f"it is {type(value).__name__}, not an object")
@@ -136,7 +138,7 @@ def row_of(value: object, place: str) -> Row:
 
 
 def incomplete(place: str, why: str) -> IncompleteRow:
-    """The error for a row without a member that is needed."""
+    """Return the error for a row that lacks a required field."""
     return IncompleteRow(
         f"incomplete snapshot at {place}",
         why,
@@ -145,7 +147,7 @@ def incomplete(place: str, why: str) -> IncompleteRow:
 
 
 def malformed(place: str, why: str) -> UsageError:
-    """The error for a value that no describe_* answer contains."""
+    """Return the error for a value that no describe_* response could contain."""
     return UsageError(
         f"malformed snapshot at {place}",
         why,
@@ -153,20 +155,20 @@ def malformed(place: str, why: str) -> UsageError:
     )
 
 
-def _text_of(value: object, place: str) -> str:
+def _require_text(value: object, place: str) -> str:
     if not isinstance(value, str):
         raise malformed(place, f"it is {type(value).__name__}, not text")
     return value
 
 
-def _number_of(value: object, place: str) -> int:
+def _require_number(value: object, place: str) -> int:
     if not isinstance(value, int) or isinstance(value, bool):
         raise malformed(place, f"it is {type(value).__name__}, not a number")
     return value
 
 
-def _parse(text: str, parse: Callable[[str], T], name: str, place: str) -> T:
+def _parse(text: str, parse: Callable[[str], T], type_description: str, place: str) -> T:
     try:
         return parse(text)
     except ValueError:
-        raise malformed(place, f"it is not {name}") from None
+        raise malformed(place, f"it is not {type_description}") from None

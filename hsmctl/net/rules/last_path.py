@@ -1,4 +1,8 @@
-"""Whether a removal takes away the only HSMs that a client reaches."""
+"""Checks that deleting HSMs does not take away the only ones that a client can reach.
+
+`ClientPathReader` supplies each client's network verdict for each HSM. `no_client_cut_off` turns these into a
+precondition of the plan, which the operator can waive with `--allow-unreachable`.
+"""
 
 from __future__ import annotations
 
@@ -17,26 +21,26 @@ _WAIVER = "--allow-unreachable"
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """The way from one client to one HSM."""
+    """Whether one client can reach one HSM, and if not, why."""
 
     verdict: NetVerdict
     """A degraded path counts as reachable."""
     why: str = ""
     has_failed: bool = False
-    """Whether it is unknown because a read has failed that can succeed next time."""
+    """Whether the verdict is unknown because a read failed that may succeed next time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientPath:
-    """What one client reaches."""
+    """The HSMs and Availability Zones that one client can reach."""
 
     client: str
     ways: Mapping[str, Way]
-    """By the id of the HSM."""
+    """The path to each HSM, by HSM id."""
     blocked_zones: Mapping[str, str]
-    """Why it could not reach a new HSM, by zone."""
+    """The zones in which the client could not reach a new HSM, each with the reason."""
     unchecked: str = ""
-    """Why its network was not read completely."""
+    """Why the client's network was not read completely; empty if it was."""
 
 
 def no_client_cut_off(
@@ -46,7 +50,16 @@ def no_client_cut_off(
     remaining: Collection[str],
     new_zones: Collection[str] = (),
 ) -> Precondition:
-    """No client reaches a removed HSM better than all that remain; HSMs in `new_zones` are added before."""
+    """Return the precondition that no client's best path to an HSM gets worse through the deletion.
+
+    It also fails if the remaining paths are unknown because of a temporary read failure, unless the client was blocked
+    anyway.
+
+    Args:
+        leaving: The ids of the HSMs to delete.
+        remaining: The ids of the HSMs that stay.
+        new_zones: The zones in which the plan adds an HSM before it deletes any.
+    """
     base = Precondition(
         key=SafetyCheck.REACH,
         what="no client is known to need the HSMs to be removed",
@@ -57,15 +70,15 @@ def no_client_cut_off(
     cut_off: dict[str, Way] = {}
     unchecked: dict[str, Way] = {}
     for path in paths:
-        ways_after = [way for hsm_id, way in path.ways.items() if hsm_id in remaining]
-        ways_after += (_way_to_zone(path, zone) for zone in new_zones)
-        after = _best(ways_after)
-        before = _best(way for hsm_id, way in path.ways.items() if hsm_id in leaving)
-        gets_worse = after.verdict.rank > before.verdict.rank
-        if gets_worse or (after.has_failed and before.verdict is not NetVerdict.BLOCKED):
-            cut_off[path.client] = after
-        elif after.verdict is NetVerdict.UNKNOWN:
-            unchecked[path.client] = after
+        paths_after = [way for hsm_id, way in path.ways.items() if hsm_id in remaining]
+        paths_after += (_path_to_new_hsm(path, zone) for zone in new_zones)
+        best_after = _best_path(paths_after)
+        best_before = _best_path(way for hsm_id, way in path.ways.items() if hsm_id in leaving)
+        gets_worse = best_after.verdict.rank > best_before.verdict.rank
+        if gets_worse or (best_after.has_failed and best_before.verdict is not NetVerdict.BLOCKED):
+            cut_off[path.client] = best_after
+        elif best_after.verdict is NetVerdict.UNKNOWN:
+            unchecked[path.client] = best_after
     if not cut_off and not unchecked:
         return replace(base, holds=True, why=f"checked for {some([path.client for path in paths])}")
     if not cut_off:
@@ -86,12 +99,16 @@ def no_client_cut_off(
     )
 
 
-def _best(ways: Iterable[Way]) -> Way:
+def _best_path(ways: Iterable[Way]) -> Way:
     return min(ways, key=lambda way: way.verdict.rank, default=Way(NetVerdict.BLOCKED, "no other HSM is ACTIVE"))
 
 
-def _way_to_zone(path: ClientPath, zone: str) -> Way:
-    """The way to a new HSM counts as open unless it is blocked, because it is checked again once the HSM exists."""
+def _path_to_new_hsm(path: ClientPath, zone: str) -> Way:
+    """Return the path to a future HSM in the zone.
+
+    If the network was read and nothing is known to block it, it counts as open: it is checked again once the HSM
+    exists.
+    """
     if zone in path.blocked_zones:
         return Way(NetVerdict.BLOCKED, path.blocked_zones[zone])
     if path.unchecked:

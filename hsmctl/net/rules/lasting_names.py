@@ -1,4 +1,9 @@
-"""The names by which a fix refers to each end, so that it outlives an HSM or a task: groups and prefixes."""
+"""Chooses the security group and prefixes by which a suggested fix refers to a client or an HSM.
+
+A rule or route for a single address stops working when the HSM, container or instance is replaced. So before
+`explain.py` follows a path, it uses these functions to set `ranges` and `own_group` on each `Endpoint`. The path is
+still checked for the single address; only the fixes use the wider names.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +15,10 @@ from hsmctl.net.rules.snapshot import Snapshot
 
 
 def as_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_ids: Sequence[str]) -> Endpoint:
-    """The HSM with the names of its cluster: the next HSM can have any address of these subnets."""
+    """Return the HSM's endpoint with its cluster's security group and subnet prefixes.
+
+    The next HSM can have any address in those subnets.
+    """
     own_prefix = hsm.subnet_prefix or snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address) or hsm.address.host
     subnets = [snapshot.subnets[subnet_id] for subnet_id in subnet_ids if subnet_id in snapshot.subnets]
     other_prefixes = [cidr for subnet in subnets for cidr in subnet.cidrs if cidr.family == hsm.address.family]
@@ -25,7 +33,7 @@ def as_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_ids: Seq
 
 
 def as_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoint:
-    """The end with the names of the client that it is, or that it is a member of."""
+    """Return the endpoint with the range or security group of the client that it is or belongs to."""
     if client.cidr is not None:
         return replace(end, ranges=(client.cidr,))
     if client.kind is not ClientKind.GROUP:
@@ -36,14 +44,14 @@ def as_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoint:
 
 
 def as_whole_subnet(end: Endpoint) -> Endpoint:
-    """The end with the prefix of its subnet, because its successor will have another address."""
+    """Return the endpoint with its subnet's prefix, because its replacement will have another address."""
     if end.subnet is None or end.subnet_prefix is None:
         return end
     return replace(end, ranges=(end.subnet_prefix,), shared_with=f"every other host in {end.subnet.id}")
 
 
 def _exclusive_group(snapshot: Snapshot, end: Endpoint) -> str:
-    """A group that is known to have no member but this host, else ""."""
+    """Return a security group that is known to have no member but this host; empty if there is none."""
     if end.interface is None:
         return ""
     for group_id in end.group_ids or ():

@@ -1,4 +1,7 @@
-"""The last day of a link, from CloudWatch's samples of its state: 1 is up, and anything less is not."""
+"""Summarizes the last 24 hours of a VPN tunnel or Direct Connect interface (a "link") for `net links`.
+
+The input is CloudWatch's samples of the link's state, in which 1 means up and anything less means down.
+"""
 
 from __future__ import annotations
 
@@ -21,17 +24,17 @@ class LinkHistory:
     """What CloudWatch recorded about a link."""
 
     hours: tuple[LinkState, ...]
-    """Oldest first: down if it was down at any time in that hour, unknown without a sample."""
+    """The state in each hour, oldest first: down if it was down at any time, unknown without a sample."""
     down_minutes: int
-    """Rounded up to the five minutes of a sample."""
+    """The total time down, rounded up to the five minutes of a sample."""
     outages: int
     last_state: LinkState
     changed_at: datetime | None
-    """When it came into that state; None if it had no other."""
+    """When the link entered `last_state`; None if its state did not change."""
 
 
 def day_summary(history: LinkHistory | None) -> str:
-    """The last day in a few words."""
+    """Describe the last day in a few words, for a table cell."""
     if history is None:
         return "no data"
     if history.outages:
@@ -42,7 +45,7 @@ def day_summary(history: LinkHistory | None) -> str:
 
 
 def link_history(samples: Iterable[Sample], now: datetime) -> LinkHistory | None:
-    """The history, or None without samples; of several at one time the worst counts."""
+    """Return the history, or None if the last day has no samples. Of simultaneous samples the worst counts."""
     start = now - HOURS * _HOUR
     states: dict[datetime, LinkState] = {}
     for sample in sorted(samples, key=lambda sample: (sample.at, -sample.value)):

@@ -1,4 +1,9 @@
-"""The peerings, VPN tunnels and Direct Connect interfaces that a client depends on, and what replaces each of them."""
+"""Lists the network links that a client depends on, their state, and which link takes over from each.
+
+A link is a VPC or transit gateway peering, a VPN tunnel or a Direct Connect virtual interface. `net links` shows the
+result. Peerings are taken from the hops of paths that `net explain` has analyzed; the links to a "site" (an on-premises
+network) are found by following the HSM's reply through the network snapshot.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +34,7 @@ _ROUTING_FAULTS = frozenset(
         FindingCode.VPN_SELECTOR_MISMATCH,
     }
 )
-"""The codes that say that a link does not carry a prefix; it may be up all the same."""
+"""The finding codes which mean that a link does not carry a prefix, although it may be up."""
 LINK_FAULTS = frozenset(code for code in FindingCode if code.name.startswith(("VPN_", "DX_"))) - _ROUTING_FAULTS
 """The codes of the findings about VPN connections and Direct Connect that are down."""
 
@@ -53,7 +58,7 @@ class LinkState(Scale):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
-    """One link as one client sees it."""
+    """One link, and its role for one client."""
 
     kind: LinkKind
     id: str
@@ -68,7 +73,7 @@ class Link:
     in_use: bool = True
     """Whether AWS routes the client's packets over it; else it is a backup, or down."""
     takes_over: tuple[str, ...] = ()
-    """The names of the links that carry the traffic without it."""
+    """The names of the links that carry the traffic if this one fails."""
     region: str = ""
     connection_id: str = ""
     """The Direct Connect connection of a virtual interface."""
@@ -81,7 +86,7 @@ class Link:
 
     @property
     def is_working(self) -> bool:
-        """Return whether it is known that it can carry them."""
+        """Whether the link is known to be able to carry the client's packets."""
         return self.state is LinkState.UP and not self.lacks_route
 
     @property
@@ -102,7 +107,7 @@ def usage(state: LinkState, *, in_use: bool, lacks_route: bool) -> str:
 
 
 def links_verdict(links: Iterable[Link]) -> NetVerdict:
-    """Return what one client's links mean together: an unusable link blocks only if nothing can take its place."""
+    """Return the verdict on one client's links; an unusable link blocks only if no other can take over."""
     verdict = NetVerdict.REACHABLE
     links = tuple(links)
     any_unknown = any(link.state is LinkState.UNKNOWN for link in links)
@@ -122,12 +127,12 @@ def peering_links(snapshot: Snapshot, pairs: Iterable[PairResult]) -> Iterator[L
     hops = dict.fromkeys(hop for pair in pairs for hop in (*pair.forward.hops, *pair.reply.hops))
     for hop in hops:
         if hop.kind is HopKind.PEERING:
-            yield _vpc_peering(snapshot, hop.id)
+            yield _vpc_peering_link(snapshot, hop.id)
         elif hop.kind is HopKind.TRANSIT_GATEWAY_TABLE:
-            yield from _transit_peerings(snapshot, hop)
+            yield from _transit_peering_links(snapshot, hop)
 
 
-def _vpc_peering(snapshot: Snapshot, peering_id: str) -> Link:
+def _vpc_peering_link(snapshot: Snapshot, peering_id: str) -> Link:
     link = Link(kind=LinkKind.VPC_PEERING, id=peering_id, state=LinkState.UP)
     peering = (snapshot.peerings or {}).get(peering_id)
     if peering is None:
@@ -137,7 +142,7 @@ def _vpc_peering(snapshot: Snapshot, peering_id: str) -> Link:
     return link
 
 
-def _transit_peerings(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]:
+def _transit_peering_links(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]:
     attachments = (snapshot.attachments or {}).values()
     gateway_ids = {attachment.gateway_id for attachment in attachments if attachment.table_id == table_hop.id}
     for attachment in attachments:
@@ -153,8 +158,10 @@ def _transit_peerings(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]:
 def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
     """Return the links between an address outside AWS and an HSM, those in use first."""
     links = _links_towards(snapshot, site, hsm)
-    routed = [link for site_link in links.serving(links.links) for link in _parts(snapshot, site_link, site)]
-    backups = [link for site_link in links.serving(links.backups) for link in _parts(snapshot, site_link, site)]
+    routed = [link for site_link in links.serving(links.links) for link in _expand_site_link(snapshot, site_link, site)]
+    backups = [
+        link for site_link in links.serving(links.backups) for link in _expand_site_link(snapshot, site_link, site)
+    ]
     working = [link for link in routed if link.is_working]
     # Of equal routes AWS prefers Direct Connect (VPN user guide, "Route tables and VPN route priority").
     in_use = [link for link in working if link.kind is LinkKind.DIRECT_CONNECT] or working
@@ -167,6 +174,7 @@ def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
 
 
 def _successors(link: Link, in_use: Sequence[Link], spares: Sequence[Link]) -> tuple[str, ...]:
+    """Return the names of the links that take over from this one: others in use, or else the spares."""
     successors = [other for other in in_use if other != link] or [other for other in spares if other != link]
     return tuple(other.name for other in successors)
 
@@ -180,8 +188,8 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
     return SiteLinks(tuple(link for gateway in gateways for link in links_of(snapshot, gateway, site, hsm).links), ())
 
 
-def _parts(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
-    """Return a virtual interface, or the tunnels of a VPN connection."""
+def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
+    """Convert a checked site connection to links: one for a virtual interface, or one per tunnel of a VPN."""
     kind = LinkKind.VPN_TUNNEL if site_link.kind is HopKind.VPN else LinkKind.DIRECT_CONNECT
     link = Link(kind=kind, id=site_link.id, state=LinkState.UP, family=site.address.family)
     deciding = [finding for finding in site_link.findings if finding.decides]
@@ -194,14 +202,14 @@ def _parts(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link
         link = replace(link, state=LinkState.UNKNOWN, why=add_reason(snapshot.accounts, deciding[0]).sentence)
     vpn = (snapshot.vpns or {}).get(link.id)
     if vpn is not None and vpn.tunnels:
-        return [_tunnel(replace(link, region=vpn.region), tunnel) for tunnel in vpn.tunnels]
+        return [_tunnel_link(replace(link, region=vpn.region), tunnel) for tunnel in vpn.tunnels]
     for interface in snapshot.virtual_interfaces or ():
         if interface.id == link.id:
             return [replace(link, region=interface.region, connection_id=interface.connection_id)]
     return [link]
 
 
-def _tunnel(connection: Link, tunnel: Tunnel) -> Link:
+def _tunnel_link(connection: Link, tunnel: Tunnel) -> Link:
     link = replace(connection, tunnel=tunnel.outside)
     if tunnel.status == "DOWN":
         why = f"AWS reports {tunnel.message or tunnel.status}."

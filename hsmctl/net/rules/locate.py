@@ -1,4 +1,9 @@
-"""Find both ends of a connection in a snapshot, or say why one is missing."""
+"""Finds a client or an HSM in a network snapshot: its address, interface and subnet.
+
+This is the first step of `net explain`, which then follows packets between the two resulting `Endpoint`s. If an end
+cannot be found, findings say why. Other findings are about the end itself, such as a stopped instance. A `family` is
+the IP version, 4 or 6.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ class Located(NamedTuple):
 
 
 def planned_hsm(zone: str, subnet_id: str) -> Hsm:
-    """Stands for an HSM that a subnet is to get; it is named after the subnet."""
+    """Return a placeholder for a future HSM in a subnet. Its id is the subnet's, which marks it as one."""
     return Hsm(hsm_id=subnet_id, state=HsmState.ACTIVE, zone=zone, subnet_id=subnet_id)
 
 
@@ -39,22 +44,24 @@ def locate_hsm(snapshot: Snapshot, hsm: Hsm, family: int, group_id: str = "") ->
         return _locate_planned_hsm(snapshot, hsm.subnet_id, family)
     state_findings = _check_state(hsm)
     if not hsm.eni_id:
-        return Located(None, state_findings or (_unread("Hsms", f"the interface of {hsm.hsm_id}"),))
+        return Located(None, state_findings or (_missing_data_finding("Hsms", f"the interface of {hsm.hsm_id}"),))
     if snapshot.interfaces is None:
-        return Located(None, (*state_findings, _unread("NetworkInterfaces", f"interface {hsm.eni_id}")))
+        return Located(None, (*state_findings, _missing_data_finding("NetworkInterfaces", f"interface {hsm.eni_id}")))
     interface = snapshot.interfaces.get(hsm.eni_id)
     if interface is None and snapshot.lacks("NetworkInterfaces"):
-        return Located(None, (*state_findings, _unread("NetworkInterfaces", f"interface {hsm.eni_id}")))
+        return Located(None, (*state_findings, _missing_data_finding("NetworkInterfaces", f"interface {hsm.eni_id}")))
     if interface is None:
-        return Located(None, (*state_findings, _no_interface(hsm)))
+        return Located(None, (*state_findings, _no_interface_finding(hsm)))
     listed_address = hsm.address if family == 4 else hsm.address6
-    address = _parse(listed_address) or interface.address(family)
+    address = _parse_hsm_address(listed_address) or interface.address(family)
     if address is None and family == 6:
-        return Located(None, (*state_findings, _no_ipv6(hsm)))
+        return Located(None, (*state_findings, _no_ipv6_finding(hsm)))
     if address is None:
-        return Located(None, (*state_findings, _unread("NetworkInterfaces", f"the IPv4 address of {hsm.eni_id}")))
+        return Located(
+            None, (*state_findings, _missing_data_finding("NetworkInterfaces", f"the IPv4 address of {hsm.eni_id}"))
+        )
     group_findings = _check_group(hsm, interface, group_id)
-    located = _endpoint(snapshot, hsm.hsm_id, address, interface)
+    located = _locate_at_interface(snapshot, hsm.hsm_id, address, interface)
     return Located(located.endpoint, (*state_findings, *group_findings, *located.findings))
 
 
@@ -63,24 +70,26 @@ def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint
     if client.address is not None:
         return _locate_address(snapshot, client, client.address, family)
     if snapshot.interfaces is None:
-        return Located(None, (_unread("NetworkInterfaces", f"client {client.name}"),))
+        return Located(None, (_missing_data_finding("NetworkInterfaces", f"client {client.name}"),))
     interface = snapshot.interfaces.get(client.name)
     findings: tuple[NetFinding, ...] = ()
     if client.kind is ClientKind.INSTANCE:
         interface, findings = _choose_interface(snapshot, client, hsm)
     if interface is None:
-        return Located(None, (_not_found(client),))
+        return Located(None, (_client_not_found_finding(client),))
     address = interface.address(family)
     if not interface.addresses:
-        return Located(None, (*findings, _unread("NetworkInterfaces", f"the addresses of {interface.id}")))
+        return Located(
+            None, (*findings, _missing_data_finding("NetworkInterfaces", f"the addresses of {interface.id}"))
+        )
     if address is None:
-        return Located(None, (*findings, _no_address(client.name, family, interface.id)))
-    located = _endpoint(snapshot, client.name, address, interface)
+        return Located(None, (*findings, _no_address_finding(client.name, family, interface.id)))
+    located = _locate_at_interface(snapshot, client.name, address, interface)
     return Located(located.endpoint, (*findings, *located.findings))
 
 
 def platform_of(snapshot: Snapshot, client: Client) -> str:
-    """linux, windows, or "" if neither the client nor the snapshot says."""
+    """Return the client's operating system, "linux" or "windows"; empty if it is unknown."""
     if client.platform:
         return client.platform
     instance = (snapshot.instances or {}).get(client.name)
@@ -88,27 +97,27 @@ def platform_of(snapshot: Snapshot, client: Client) -> str:
 
 
 def _locate_planned_hsm(snapshot: Snapshot, subnet_id: str, family: int) -> Located:
-    """The first address that EC2 assigns stands for the subnet."""
+    """Locate a future HSM at the first address that EC2 can assign in the subnet."""
     subnet = snapshot.subnets.get(subnet_id)
     for cidr in subnet.cidrs if subnet else ():
         if cidr.family == family:
             address = Address(family, cidr.first + _RESERVED_ADDRESSES)
             return Located(Endpoint(name=subnet_id, address=address, subnet=subnet))
-    return Located(None, (_unread("Subnets", f"the IPv{family} prefix of {subnet_id}"),))
+    return Located(None, (_missing_data_finding("Subnets", f"the IPv{family} prefix of {subnet_id}"),))
 
 
 def _locate_address(snapshot: Snapshot, client: Client, address: Address, family: int) -> Located:
-    """An address belongs to the interface that has it, else to the subnet that contains it, else to a hidden VPC.
+    """Locate an address at the interface that has it, else in its subnet, else in a VPC that is not visible.
 
-    It is outside AWS only if no VPC that is known here has it.
+    The address counts as outside AWS only if no known VPC contains it.
     """
     if address.family != family:
-        return Located(None, (_no_address(client.name, family, client.name),))
-    owners = _interfaces_with_address(snapshot, client, address)
-    if len(owners) == 1:
-        return _endpoint(snapshot, client.name, address, owners[0])
+        return Located(None, (_no_address_finding(client.name, family, client.name),))
+    interfaces = _interfaces_with_address(snapshot, client, address)
+    if len(interfaces) == 1:
+        return _locate_at_interface(snapshot, client.name, address, interfaces[0])
     subnets = [subnet for subnet in snapshot.subnets_at(address) if client.vpc_id in ("", subnet.vpc_id)]
-    if len(subnets) == 1 and not owners:
+    if len(subnets) == 1 and not interfaces:
         endpoint = Endpoint(name=client.name, address=address, subnet=subnets[0])
         if client.kind is ClientKind.IP and snapshot.is_shared(endpoint.vpc_id):
             consequence = f"the interface and the security groups of {client.name} were not checked"
@@ -117,14 +126,14 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
             )
         return Located(endpoint)
     hidden_vpc = _hidden_vpc_of(snapshot, client, address)
-    if owners or subnets or (client.vpc_id and not hidden_vpc):
-        return Located(None, (_not_found(client),))
+    if interfaces or subnets or (client.vpc_id and not hidden_vpc):
+        return Located(None, (_client_not_found_finding(client),))
     hidden_vpc = hidden_vpc or snapshot.hidden_vpc_at(address)
     return Located(Endpoint(name=client.name, address=address, hidden_vpc=hidden_vpc))
 
 
 def _interfaces_with_address(snapshot: Snapshot, client: Client, address: Address) -> list[Interface]:
-    """The interfaces that have the address, in the client's VPC if it names one."""
+    """Return the interfaces that have the address, limited to the client's VPC if it names one."""
     if client.kind is ClientKind.CIDR:
         return []  # the address stands for a part of a range, not for the interface that happens to have it
     return [
@@ -135,21 +144,24 @@ def _interfaces_with_address(snapshot: Snapshot, client: Client, address: Addres
 
 
 def _hidden_vpc_of(snapshot: Snapshot, client: Client, address: Address) -> str:
-    """The client's VPC if it is not visible, else a shared VPC that contains the address, else ""."""
+    """Return the client's VPC if it is not visible, else a shared VPC with the address, else ""."""
     if client.vpc_id and client.vpc_id not in snapshot.vpcs:
         return client.vpc_id
     return next((vpc_id for vpc_id in snapshot.vpcs if _is_in_hidden_subnet(snapshot, vpc_id, address)), "")
 
 
 def _is_in_hidden_subnet(snapshot: Snapshot, vpc_id: str, address: Address) -> bool:
-    """Whether the address is in a VPC that another account shares with ours, which hides some of its subnets."""
+    """Return whether the address is in a VPC that another account shares, which may hide its subnet."""
     return snapshot.is_shared(vpc_id) and snapshot.vpcs[vpc_id].cidr_of(address) is not None
 
 
 def _choose_interface(
     snapshot: Snapshot, client: Client, hsm: Endpoint | None
 ) -> tuple[Interface | None, tuple[NetFinding, ...]]:
-    """An instance uses its interface in the HSM's subnet, else its first one (amazon-ec2-net-utils)."""
+    """Return the interface that an instance sends from, and findings about the instance.
+
+    That is its interface in the HSM's subnet, or else its first one (amazon-ec2-net-utils).
+    """
     interfaces = [
         interface for interface in (snapshot.interfaces or {}).values() if interface.instance_id == client.name
     ]
@@ -157,25 +169,25 @@ def _choose_interface(
     beside_hsm: list[Interface] = []
     if hsm is not None and hsm.subnet:
         beside_hsm = [interface for interface in interfaces if interface.subnet_id == hsm.subnet.id]
-    chosen = next(iter((*beside_hsm, *interfaces)), None)
+    sending_interface = next(iter((*beside_hsm, *interfaces)), None)
     findings = []
     instance = (snapshot.instances or {}).get(client.name)
     if instance is not None and instance.state not in ("", "running"):
-        findings.append(_not_running(client.name, instance.state))
-    if chosen is not None and len(interfaces) > 1:
-        findings.append(_several_interfaces(client.name, chosen, interfaces))
-    return chosen, tuple(findings)
+        findings.append(_not_running_finding(client.name, instance.state))
+    if sending_interface is not None and len(interfaces) > 1:
+        findings.append(_several_interfaces_finding(client.name, sending_interface, interfaces))
+    return sending_interface, tuple(findings)
 
 
-def _endpoint(snapshot: Snapshot, name: str, address: Address, interface: Interface) -> Located:
+def _locate_at_interface(snapshot: Snapshot, name: str, address: Address, interface: Interface) -> Located:
     subnet = snapshot.subnets.get(interface.subnet_id)
     if subnet is None:
-        return Located(None, (_unread("Subnets", f"subnet {interface.subnet_id}"),))
+        return Located(None, (_missing_data_finding("Subnets", f"subnet {interface.subnet_id}"),))
     return Located(Endpoint(name=name, address=address, interface=interface, subnet=subnet))
 
 
-def _parse(text: str | None) -> Address | None:
-    """The address of an HSM as in DescribeClusters, or None if it is not valid."""
+def _parse_hsm_address(text: str | None) -> Address | None:
+    """Parse an HSM's address from DescribeClusters; return None if it is missing or invalid."""
     if not text:
         return None
     try:
@@ -185,11 +197,11 @@ def _parse(text: str | None) -> Address | None:
 
 
 def _check_state(hsm: Hsm) -> tuple[NetFinding, ...]:
-    """An ACTIVE HSM answers, a DEGRADED one may answer if it has an interface, others do not."""
+    """Return a finding unless the HSM is ACTIVE; only a warning if it is DEGRADED and has an interface."""
     if hsm.state is HsmState.ACTIVE:
         return ()
     if not hsm.state:
-        return (_unread("Hsms", f"the state of {hsm.hsm_id}"),)
+        return (_missing_data_finding("Hsms", f"the state of {hsm.hsm_id}"),)
     state = hsm.state.upper()
     if hsm.message:
         state += f": {hsm.message.removesuffix('.')}"
@@ -206,7 +218,7 @@ def _check_state(hsm: Hsm) -> tuple[NetFinding, ...]:
     return (finding,)
 
 
-def _no_interface(hsm: Hsm) -> NetFinding:
+def _no_interface_finding(hsm: Hsm) -> NetFinding:
     return make_finding(
         FindingCode.HSM_ENI_MISSING,
         Direction.BOTH,
@@ -216,7 +228,7 @@ def _no_interface(hsm: Hsm) -> NetFinding:
     )
 
 
-def _no_ipv6(hsm: Hsm) -> NetFinding:
+def _no_ipv6_finding(hsm: Hsm) -> NetFinding:
     return make_finding(
         FindingCode.HSM_NO_IPV6,
         Direction.BOTH,
@@ -227,6 +239,7 @@ def _no_ipv6(hsm: Hsm) -> NetFinding:
 
 
 def _check_group(hsm: Hsm, interface: Interface, group_id: str) -> tuple[NetFinding, ...]:
+    """Return a warning if the HSM's interface lacks the cluster's security group."""
     if not group_id or interface.group_ids is None or group_id in interface.group_ids:
         return ()
     groups = (*interface.group_ids, group_id)
@@ -249,7 +262,7 @@ _FILTERS = {
 }
 
 
-def _not_found(client: Client) -> NetFinding:
+def _client_not_found_finding(client: Client) -> NetFinding:
     name = client.name
     selection = f"Name={_FILTERS.get(client.kind, 'addresses.private-ip-address')},Values={client.address or name}"
     return make_finding(
@@ -261,7 +274,7 @@ def _not_found(client: Client) -> NetFinding:
     )
 
 
-def _no_address(name: str, family: int, identifier: str) -> NetFinding:
+def _no_address_finding(name: str, family: int, identifier: str) -> NetFinding:
     other_family = 6 if family == 4 else 4
     return make_finding(
         FindingCode.CLIENT_NO_ADDRESS,
@@ -272,7 +285,7 @@ def _no_address(name: str, family: int, identifier: str) -> NetFinding:
     )
 
 
-def _not_running(name: str, state: str) -> NetFinding:
+def _not_running_finding(name: str, state: str) -> NetFinding:
     return make_finding(
         FindingCode.CLIENT_NOT_RUNNING,
         Direction.FORWARD,
@@ -282,7 +295,7 @@ def _not_running(name: str, state: str) -> NetFinding:
     )
 
 
-def _several_interfaces(name: str, checked: Interface, interfaces: list[Interface]) -> NetFinding:
+def _several_interfaces_finding(name: str, checked: Interface, interfaces: list[Interface]) -> NetFinding:
     other_ids = [interface.id for interface in interfaces if interface.id != checked.id]
     return make_finding(
         FindingCode.CLIENT_MULTI_ENI,
@@ -293,5 +306,5 @@ def _several_interfaces(name: str, checked: Interface, interfaces: list[Interfac
     )
 
 
-def _unread(section: str, what: str) -> NetFinding:
+def _missing_data_finding(section: str, what: str) -> NetFinding:
     return not_read(section, what, Direction.BOTH)

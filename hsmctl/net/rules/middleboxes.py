@@ -1,4 +1,7 @@
-"""NAT gateways and firewall endpoints: where a packet goes on behind them, and with which address.
+"""Parses NAT gateways and firewall endpoints, and builds the findings about NAT gateways on a path.
+
+`vpc_path.py` uses these to decide from which subnet, and with which source address, a packet continues after such a
+device.
 
 Sources: VPC user guide, "NAT gateway basics" and "Regional NAT gateways"; Network Firewall guide, "Route table
 configurations"; transit gateway guide, "Appliance in a shared services VPC".
@@ -28,12 +31,12 @@ class NatGateway:
     addresses: tuple[Address, ...]
     """Its private addresses; a connection may get any of them."""
     is_regional: bool
-    """A regional gateway has no subnet, but the route table `table_id`."""
+    """Whether this is a regional gateway, which has no subnet but its own route table, `table_id`."""
     table_id: str
 
     @classmethod
     def read(cls, row: Row) -> NatGateway:
-        """The gateway of a DescribeNatGateways row."""
+        """Parse a row of DescribeNatGateways."""
         in_use = [entry for entry in row.rows("NatGatewayAddresses") if entry.text("Status") in ("", "succeeded")]
         addresses = (entry.address("PrivateIp") for entry in in_use)
         return cls(
@@ -46,7 +49,7 @@ class NatGateway:
         )
 
     def sender(self, address: Address, subnet: Subnet) -> Endpoint:
-        """The gateway as the sender of the packets that it passes on."""
+        """Return the gateway as the source endpoint of the packets that it forwards from this address."""
         shared_with = f"every other host that sends through {self.id}"
         return Endpoint(name=self.id, address=address, subnet=subnet, is_gateway=True, shared_with=shared_with)
 
@@ -60,12 +63,12 @@ class FirewallEndpoint:
 
     @classmethod
     def read(cls, row: Row) -> FirewallEndpoint:
-        """The endpoint of a DescribeVpcEndpoints row."""
+        """Parse a row of DescribeVpcEndpoints."""
         return cls(id=row.need("VpcEndpointId"), subnet_id=next(iter(row.texts("SubnetIds")), ""))
 
 
 def source_rewritten(gateway: NatGateway, sender: Endpoint) -> NetFinding:
-    """A remark: the address that rules and routes behind a NAT gateway must name."""
+    """Return a remark that gives the source addresses which rules and routes after the gateway must allow."""
     addresses = " or ".join(map(str, gateway.addresses))
     return make_finding(
         FindingCode.NAT_REWRITES_SOURCE,
@@ -77,7 +80,10 @@ def source_rewritten(gateway: NatGateway, sender: Endpoint) -> NetFinding:
 
 
 def unknown_regional_source(gateway: NatGateway, target: str) -> NetFinding:
-    """Without a subnet, a gateway has no known address by which rules and the reply's routes could be checked."""
+    """Return a finding that the path after a regional NAT gateway was not checked.
+
+    Such a gateway has no subnet, and so no known address with which to check rules and the reply's routes.
+    """
     return make_finding(
         FindingCode.RT_MIDDLEBOX,
         Direction.FORWARD,

@@ -1,6 +1,8 @@
-"""Findings about data that is missing in the snapshot, with the IAM action that would read it.
+"""Builds the findings for data that the network analysis needs but the snapshot lacks.
 
-Missing data is never an answer: it makes a verdict unknown.
+A snapshot has one section of AWS's responses for each resource kind. A rule that misses something reports one of these
+findings, which makes the verdict unknown: missing data never counts as open or as blocked. `add_reason` in
+`hidden_owners.py` later adds why the data is missing.
 """
 
 from __future__ import annotations
@@ -38,7 +40,12 @@ ACTIONS: Mapping[str, str] = {
 
 
 def not_read(section: str, what: str, direction: Direction) -> NetFinding:
-    """Finding: `what` could not be checked because the snapshot lacks it; `add_reason` says why."""
+    """Return a finding that something was not checked, with the IAM action that reads its section.
+
+    Args:
+        what: A noun phrase for the missing data. Its last word becomes the finding's evidence, and so should be the
+            resource's id.
+    """
     action = ACTIONS[section]
     finding = make_finding(
         FindingCode.PERMISSION_GAP,
@@ -51,7 +58,11 @@ def not_read(section: str, what: str, direction: Direction) -> NetFinding:
 
 
 def of_other_account(what: str, identifier: str, direction: Direction) -> NetFinding:
-    """Finding: the path uses something in an account or region that was not read."""
+    """Return a finding that the path uses a resource in an account or region that was not read.
+
+    Args:
+        what: The words that precede the resource's id in the sentence, such as "VPC".
+    """
     return make_finding(
         FindingCode.CROSS_ACCOUNT_OPAQUE,
         direction,

@@ -1,6 +1,9 @@
-"""The gateways between AWS and on-premises networks, and the links behind a gateway, of which one must work.
+"""Finds the gateways and links between a VPC and an on-premises network, and judges the links together.
 
-`on_premises_link` checks each link; the results are combined here. No AWS API shows the customer's side.
+The on-premises network is called a "site", and a link is a VPN connection or a Direct Connect virtual interface.
+`on_premises_link.py` checks each link by itself. This module combines the results for the path analysis: one working
+link is enough, so a broken link beside it only degrades the path. A "gap" is a finding about data that could not be
+read. No AWS API shows the customer's side.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ _OTHER_ADDRESSES = frozenset(
         FindingCode.DX_VIF_TYPE_MISMATCH,
     }
 )
-"""These only mean that a link serves other addresses; they are ignored if another link serves the address."""
+"""The codes which only mean that a link serves other addresses; ignored if another link works."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,10 +54,11 @@ class SiteGateway:
 
     gateway_id: str
     attachments: tuple[Attachment, ...] = ()
+    """The transit gateway's attachments that the route uses; empty for a virtual private gateway."""
     backups: tuple[Attachment, ...] = ()
     """The attachments that a transit gateway could use instead."""
     fails_over: bool = True
-    """Whether it does so by itself; a static route stays with a link that is down."""
+    """Whether the gateway switches to a backup by itself; a static route stays with a link that is down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,24 +85,28 @@ class SiteLinks:
         return self.best is not None and self.best.verdict in (NetVerdict.REACHABLE, NetVerdict.DEGRADED)
 
     def serving(self, links: Iterable[SiteLink]) -> list[SiteLink]:
-        """The links without those that work, but for other addresses than a link that serves the site."""
+        """Return the links without those that only serve other addresses; all links if none works."""
         if not self.usable:
             return list(links)
         return [link for link in links if link.verdict is not NetVerdict.BLOCKED or not _serves_others(link)]
 
     def weigh(self, direction: Direction) -> tuple[NetFinding, ...]:
-        """What the links together mean for packets in this direction."""
+        """Return the findings of all links for this direction, with severities adjusted for redundancy."""
         findings = (finding for link in self.links for finding in self.weigh_link(link, direction))
         return (*findings, *self.weigh_gaps(direction))
 
     def weigh_gaps(self, direction: Direction) -> tuple[NetFinding, ...]:
-        """What could not be read matters only if no link is known to work."""
+        """Return the gaps for this direction; they matter only if no link is known to work."""
         if self.usable:
             return ()
         return tuple(gap for gap in self.gaps if gap.direction in (direction, Direction.BOTH))
 
     def weigh_link(self, link: SiteLink, direction: Direction) -> Iterator[NetFinding]:
-        """A broken link beside a working one only costs redundancy; beside one that was not read it proves nothing."""
+        """Yield one link's findings for this direction, with severities adjusted for redundancy.
+
+        A broken link beside a working one only costs redundancy. Beside one that was not read, it does not prove that
+        the path is blocked.
+        """
         any_unknown = bool(self.gaps) or any(other.verdict is NetVerdict.UNKNOWN for other in self.links)
         is_spare = self.usable or link in self.backups
         is_bypassed = is_spare and link.verdict in (NetVerdict.BLOCKED, NetVerdict.UNKNOWN)
@@ -108,13 +116,15 @@ class SiteLinks:
             if is_bypassed and finding.code in _OTHER_ADDRESSES:
                 continue
             if finding.blocks and (is_bypassed or any_unknown):
-                yield replace(finding, severity=NetSeverity.DEGRADED, sentence=self._with_working_link(finding))
+                yield replace(
+                    finding, severity=NetSeverity.DEGRADED, sentence=self._sentence_naming_working_link(finding)
+                )
             elif is_bypassed:
                 yield replace(finding, severity=NetSeverity.WARN)
             else:
                 yield finding
 
-    def _with_working_link(self, finding: NetFinding) -> str:
+    def _sentence_naming_working_link(self, finding: NetFinding) -> str:
         if self.best is None or not self.usable:
             return finding.sentence
         return f"{finding.sentence} The traffic runs over {self.best.id}."
@@ -125,7 +135,7 @@ def _serves_others(link: SiteLink) -> bool:
 
 
 def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
-    """The gateways through which an on-premises network can reach this VPC."""
+    """Return the gateways through which an on-premises network can reach this VPC."""
     vpn_gateways = [SiteGateway(vgw.id) for vgw in (snapshot.vpn_gateways or {}).values() if vgw.vpc_id == vpc_id]
     transit_gateway_ids = {
         attachment.gateway_id for attachment in snapshot.vpc_attachments or () if attachment.vpc_id == vpc_id
@@ -142,13 +152,13 @@ def links_of(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endp
     """Check the links of a gateway for packets between this on-premises address and this HSM."""
     if not gateway.attachments:
         links = tuple(_links_of_vgw(snapshot, gateway.gateway_id, site, hsm))
-        gaps = tuple(_unread_links(snapshot, gateway.gateway_id))
+        gaps = tuple(_vgw_gaps(snapshot, gateway.gateway_id))
         if not links and not gaps:
-            gaps = (_no_link(snapshot, gateway.gateway_id),)
+            gaps = (_no_link_finding(snapshot, gateway.gateway_id),)
         return SiteLinks(links, gaps)
     attachments = gateway.attachments
     backups = tuple(link for backup in gateway.backups for link in _backup_links(snapshot, backup, site, hsm))
-    gaps = tuple(gap for attachment in attachments for gap in _unread_behind(snapshot, attachment))
+    gaps = tuple(gap for attachment in attachments for gap in _attachment_gaps(snapshot, attachment))
     links = tuple(link for attachment in attachments for link in _links_of_attachment(snapshot, attachment, site, hsm))
     return SiteLinks(links, gaps, backups, gateway.fails_over)
 
@@ -156,11 +166,11 @@ def links_of(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endp
 def backup_attachments(
     snapshot: Snapshot, gateway_id: str, table_id: str, route: TransitRoute, site: Address
 ) -> tuple[Attachment, ...]:
-    """The other attachments that may lead to the site of a route.
+    """Return the attachments, other than the route's own, that may lead to the on-premises address `site`.
 
     A table shows only the preferred route for a prefix, and a link that is down has withdrawn its routes. So a backup
-    has a wider route to the site, or propagates to the table and has no route in it; one with other routes serves
-    another site (transit gateway guide, "Route evaluation order").
+    either has a wider route to the site, or propagates to the table and has no route in it. An attachment with other
+    routes serves another site (transit gateway guide, "Route evaluation order").
     """
     table = snapshot.transit_tables[table_id]
     in_use = {attachment_id for attachment_id, _, _ in route.attachments}
@@ -192,11 +202,15 @@ def _next_hops(routes: Iterable[TransitRoute]) -> set[str]:
 def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
     yield from _links_of_attachment(snapshot, attachment, site, hsm)
     kind = HopKind.VPN if attachment.kind == "vpn" else HopKind.DIRECT_CONNECT
-    yield from (SiteLink(kind, attachment.resource_id, (gap,)) for gap in _unread_behind(snapshot, attachment))
+    yield from (SiteLink(kind, attachment.resource_id, (gap,)) for gap in _attachment_gaps(snapshot, attachment))
 
 
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
-    """Why a route table has no route to an on-premises network: no gateway, no working link, or no propagation."""
+    """Return findings that explain why a route table has no route to an on-premises network.
+
+    The reason is a missing gateway, no working link, or no route propagation. The result is empty if no reason is
+    evident.
+    """
     gateways = site_gateways(snapshot, table.vpc_id)
     vgw = next((gateway for gateway in gateways if not gateway.attachments), None)
     if vgw is not None:
@@ -205,7 +219,7 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
             return links.weigh(Direction.RETURN)
         if vgw.gateway_id in table.propagating:
             return ()
-        return (_propagation_off(vgw.gateway_id, table.id, site),)
+        return (_propagation_off_finding(vgw.gateway_id, table.id, site),)
     if gateways:
         return ()
     if snapshot.vpn_gateways is None:
@@ -219,17 +233,17 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
 
 
 def no_candidate_path(snapshot: Snapshot, vpc_id: str, other_network: str) -> NetFinding:
-    """Finding: nothing connects the two networks."""
+    """Return a finding that nothing connects the VPC with another VPC or an on-premises network."""
     sentence = f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect."
     fix: str | list[FixStep] = "aws ec2 create-vpn-connection help"
     if other_network.startswith("vpc-"):
-        fix = [request_peering(_as_side(snapshot, vpc_id), _as_side(snapshot, other_network))]
+        fix = [request_peering(_peering_side(snapshot, vpc_id), _peering_side(snapshot, other_network))]
         sentence += NEXT_STEPS
     evidence = (vpc_id, other_network)
     return make_finding(FindingCode.NO_CANDIDATE_PATH, Direction.BOTH, sentence, evidence=evidence, fix=fix)
 
 
-def _as_side(snapshot: Snapshot, vpc_id: str) -> Side:
+def _peering_side(snapshot: Snapshot, vpc_id: str) -> Side:
     vpc = snapshot.vpcs.get(vpc_id)
     if vpc is None:
         return Side(vpc_id=vpc_id, region="", cidrs=())
@@ -248,7 +262,8 @@ def _links_of_vgw(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpoint
             yield from over_association(snapshot, association, site, hsm)
 
 
-def _unread_links(snapshot: Snapshot, vgw_id: str) -> Iterator[NetFinding]:
+def _vgw_gaps(snapshot: Snapshot, vgw_id: str) -> Iterator[NetFinding]:
+    """Yield a gap for each kind of link of a virtual private gateway that was not read completely."""
     sections = (
         ("VpnConnections", snapshot.vpns),
         ("VirtualInterfaces", snapshot.virtual_interfaces),
@@ -277,10 +292,11 @@ def _links_of_attachment(
     for association in associations:
         yield from over_association(snapshot, association, site, hsm)
     if not associations and snapshot.dx_associations is not None and not snapshot.lacks("DxAssociations"):
-        yield SiteLink(HopKind.DIRECT_CONNECT, attachment.resource_id, (_not_associated(*gateway_ids),))
+        yield SiteLink(HopKind.DIRECT_CONNECT, attachment.resource_id, (_not_associated_finding(*gateway_ids),))
 
 
-def _unread_behind(snapshot: Snapshot, attachment: Attachment) -> Iterator[NetFinding]:
+def _attachment_gaps(snapshot: Snapshot, attachment: Attachment) -> Iterator[NetFinding]:
+    """Yield a gap if the links behind a transit gateway attachment were not read completely."""
     if attachment.kind == "vpn":
         section = "VpnConnections"
         was_read = snapshot.vpns is not None
@@ -291,15 +307,15 @@ def _unread_behind(snapshot: Snapshot, attachment: Attachment) -> Iterator[NetFi
         yield not_read(section, f"what is attached as {attachment.id}", Direction.BOTH)
 
 
-def _no_link(snapshot: Snapshot, vgw_id: str) -> NetFinding:
-    """Finding: the gateway has no link, or a Direct Connect gateway with interfaces is not associated with it."""
+def _no_link_finding(snapshot: Snapshot, vgw_id: str) -> NetFinding:
+    """Report that a virtual private gateway has no link, or lacks its Direct Connect gateway association."""
     dx_gateway_ids = [
         interface.gateway_id
         for interface in snapshot.virtual_interfaces or ()
         if interface.kind == "private" and interface.gateway_id
     ]
     if dx_gateway_ids:
-        return _not_associated(dx_gateway_ids[0], vgw_id)
+        return _not_associated_finding(dx_gateway_ids[0], vgw_id)
     return make_finding(
         FindingCode.NO_HYBRID_LINK,
         Direction.BOTH,
@@ -309,7 +325,7 @@ def _no_link(snapshot: Snapshot, vgw_id: str) -> NetFinding:
     )
 
 
-def _not_associated(gateway_id: str, other_id: str) -> NetFinding:
+def _not_associated_finding(gateway_id: str, other_id: str) -> NetFinding:
     return make_finding(
         FindingCode.DX_ASSOC_MISSING,
         Direction.BOTH,
@@ -322,7 +338,7 @@ def _not_associated(gateway_id: str, other_id: str) -> NetFinding:
     )
 
 
-def _propagation_off(vgw_id: str, table_id: str, site: Endpoint) -> NetFinding:
+def _propagation_off_finding(vgw_id: str, table_id: str, site: Endpoint) -> NetFinding:
     return make_finding(
         FindingCode.VGW_PROPAGATION_OFF,
         Direction.RETURN,

@@ -1,4 +1,9 @@
-"""One link to an on-premises network: a VPN connection, or a virtual interface with its gateway."""
+"""Checks one link to an on-premises network: a VPN connection, or a Direct Connect virtual interface.
+
+Each function looks up the link's resources in the network snapshot, applies the rules of `vpn.py` or
+`direct_connect.py`, and returns the link with its findings. `site` is always the on-premises client. `on_premises.py`
+combines the results for all links of a gateway.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +36,12 @@ class SiteLink:
 
     @property
     def verdict(self) -> NetVerdict:
-        """Whether this link alone is enough."""
+        """The verdict that the path would have if this were its only link."""
         return verdict_of(self.findings)
 
 
 def over_vpn(snapshot: Snapshot, vpn_id: str, site: Endpoint, hsm: Endpoint) -> SiteLink:
-    """The link over a VPN connection."""
+    """Check a VPN connection for packets between the client and the HSM."""
     vpn = (snapshot.vpns or {}).get(vpn_id)
     if vpn is None:
         return SiteLink(HopKind.VPN, vpn_id, (of_other_account("VPN connection", vpn_id, Direction.BOTH),))
@@ -44,7 +49,11 @@ def over_vpn(snapshot: Snapshot, vpn_id: str, site: Endpoint, hsm: Endpoint) -> 
 
 
 def over_association(snapshot: Snapshot, association: Association, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
-    """One link per virtual interface of the right type: transit for transit gateways, private for the others."""
+    """Yield a checked link for each suitable virtual interface of the association's Direct Connect gateway.
+
+    A transit gateway needs transit interfaces, and other gateways private ones. If there is none, one link is yielded
+    whose finding says why.
+    """
     gateway_id = association.gateway_id
     if snapshot.virtual_interfaces is None:
         unread = not_read("VirtualInterfaces", f"the list of virtual interfaces of {gateway_id}", Direction.BOTH)
@@ -56,32 +65,36 @@ def over_association(snapshot: Snapshot, association: Association, site: Endpoin
         for interface in snapshot.virtual_interfaces
         if interface.gateway_id == gateway_id and interface.state != "deleted"
     ]
-    of_right_type = [interface for interface in interfaces if interface.kind == kind]
+    suitable_interfaces = [interface for interface in interfaces if interface.kind == kind]
     ids_without_type = [interface.id for interface in interfaces if not interface.kind]
-    for interface in of_right_type:
+    for interface in suitable_interfaces:
         yield over_interface(snapshot, interface, association, site, hsm)
-    if of_right_type:
+    if suitable_interfaces:
         return
     if ids_without_type:
         finding = not_read("VirtualInterfaces", f"the type of {ids_without_type[0]}", Direction.BOTH)
     elif snapshot.lacks("VirtualInterfaces"):
         finding = not_read("VirtualInterfaces", f"every virtual interface of {gateway_id}", Direction.BOTH)
     else:
-        finding = _no_interface(association, kind, interfaces)
+        finding = _no_interface_finding(association, kind, interfaces)
     yield SiteLink(HopKind.DIRECT_CONNECT, gateway_id, (finding,))
 
 
 def over_interface(
     snapshot: Snapshot, interface: VirtualInterface, association: Association | None, site: Endpoint, hsm: Endpoint
 ) -> SiteLink:
-    """The link over a virtual interface that ends at the gateway itself, or at one associated with it.
+    """Check a virtual interface for packets between the client and the HSM.
 
-    If the routes that it actually exchanges were read, they replace the allowed prefixes of the association.
+    If the routes that it actually exchanges were read, they are checked instead of the association's allowed prefixes.
+
+    Args:
+        association: The Direct Connect gateway's association; None if the interface ends directly at a virtual private
+            gateway.
     """
     connection_state = snapshot.dx_connections.get(interface.connection_id, "")
     findings = [*check_interface(interface, site.address.family, connection_state)]
     if association is not None:
-        findings += [*_judge_gateway(snapshot, association.gateway_id), *check_association(association)]
+        findings += [*_check_dx_gateway(snapshot, association.gateway_id), *check_association(association)]
     by_configuration: list[NetFinding] = []
     if association is not None:
         by_configuration += check_allowed_prefixes(association, hsm, snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address))
@@ -94,7 +107,7 @@ def over_interface(
     return SiteLink(HopKind.DIRECT_CONNECT, interface.id, tuple(findings))
 
 
-def _judge_gateway(snapshot: Snapshot, gateway_id: str) -> Iterator[NetFinding]:
+def _check_dx_gateway(snapshot: Snapshot, gateway_id: str) -> Iterator[NetFinding]:
     if snapshot.dx_gateways is None:
         yield not_read("DxGateways", f"the state of {gateway_id}", Direction.BOTH)
     elif gateway_id not in snapshot.dx_gateways:
@@ -103,7 +116,7 @@ def _judge_gateway(snapshot: Snapshot, gateway_id: str) -> Iterator[NetFinding]:
         yield from check_gateway(snapshot.dx_gateways[gateway_id])
 
 
-def _no_interface(association: Association, kind: str, interfaces: Sequence[VirtualInterface]) -> NetFinding:
+def _no_interface_finding(association: Association, kind: str, interfaces: Sequence[VirtualInterface]) -> NetFinding:
     if interfaces:
         code = FindingCode.DX_VIF_TYPE_MISMATCH
         other_kinds = sorted({interface.kind for interface in interfaces})

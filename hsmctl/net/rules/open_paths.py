@@ -1,8 +1,10 @@
-"""Paths without a finding, remembered for other pairs of client and HSM that the network treats alike.
+"""Caches paths without findings, for reuse by other clients and HSMs that the network treats alike.
 
-Routes, network ACLs and security groups tell two ends apart only by subnet, security groups, and the prefixes that
-contain their addresses. Findings name addresses, so a path that has one is never reused. Neither is a path to a client
-outside the visible subnets, because links to other sites have further rules.
+This spares `net explain` most of its work in a healthy network with many clients and HSMs. Routes, network ACLs and
+security groups tell two endpoints apart only by subnet, security groups, and the prefixes that contain their addresses.
+
+Findings name addresses, so a path that has one is never reused. Neither is a path to a client outside the visible
+subnets, because links to on-premises networks have further rules.
 """
 
 from __future__ import annotations
@@ -30,19 +32,25 @@ class OpenPaths:
             self._pairs_by_signature[self._signature(client), self._signature(hsm), ports] = pairs
 
     def find(self, client: Endpoint, hsm: Endpoint, ports: Hashable) -> tuple[PairResult, ...]:
-        """The results for two ends that have no findings of their own; empty if no such path is known."""
+        """Return cached results for an equivalent client and HSM, renamed to these; empty if there are none.
+
+        The caller must make sure that neither end has findings of its own.
+        """
         pairs = self._pairs_by_signature.get((self._signature(client), self._signature(hsm), ports), ())
         client_hop = Hop(HopKind.CLIENT, client.name)
         hsm_hop = Hop(HopKind.HSM, hsm.name)
-        return tuple(_between(pair, client_hop, hsm_hop) for pair in pairs)
+        return tuple(_replace_ends(pair, client_hop, hsm_hop) for pair in pairs)
 
     def _signature(self, end: Endpoint) -> Hashable:
-        """What rules can see of an end. Prefixes nest, so the longest one stands for all that contain the address."""
+        """Return a key with everything about an endpoint that routes and rules can depend on.
+
+        Prefixes nest, so the longest one stands for all that contain the address.
+        """
         subnet_id = end.subnet and end.subnet.id
         return subnet_id, end.interface is None, end.group_ids, end.address.family, self._longest_prefix(end.address)
 
 
-def _between(pair: PairResult, client: Hop, hsm: Hop) -> PairResult:
+def _replace_ends(pair: PairResult, client: Hop, hsm: Hop) -> PairResult:
     return PairResult(
         client=client.id,
         hsm=hsm.id,

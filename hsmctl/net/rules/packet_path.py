@@ -1,8 +1,12 @@
-"""The path of a packet: its hops, the findings at each hop, and whether group references still work.
+"""Records the path of a packet in one direction: its hops, and the findings at each hop.
 
-A path is followed once for a client and an HSM. Only network ACLs depend on ports, so they are stored as crossings and
-checked later, once for each port. A problem does not end the path: what follows is checked as if packets could pass,
-so that one check shows every problem.
+`vpc_path.py` and `transit_path.py` follow the routes in a network snapshot and append to a `PacketPath`; `explain.py`
+then evaluates it. The path also tracks whether security group rules that name the sender's group can still match at its
+end.
+
+A path is followed once for a client and an HSM. Only network ACLs depend on ports, so they are stored as "crossings"
+and checked later, once for each port. A problem does not end the path: what follows is checked as if packets could
+pass, so that one check shows every problem.
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ class PacketFlow(NamedTuple):
     source: Endpoint
     destination: Endpoint
     way: int = 0
-    """Which way to take where AWS chooses among several."""
+    """The index of the alternative to take wherever AWS chooses among several, such as NAT addresses."""
     avoids_public_nat: bool = False
     """Whether a public NAT gateway counts as a dead end, because the way through it was found blocked."""
 
@@ -78,43 +82,46 @@ class PacketPath:
 
     @property
     def direction(self) -> Direction:
-        """Whether these are the client's packets or the HSM's."""
+        """Whether this is the path of the client's requests or of the HSM's replies."""
         return self.flow.direction
 
     @property
     def family(self) -> int:
-        """4 or 6."""
+        """The IP version, 4 or 6."""
         return self.destination.address.family
 
     @property
     def destination(self) -> Endpoint:
-        """The destination."""
+        """The endpoint that the packet is currently addressed to."""
         return self.flow.destination
 
     @property
     def sender(self) -> Endpoint:
-        """Where the packet started."""
+        """The original sender, before any NAT gateway replaced its address."""
         return next(iter(self.earlier_senders), self.flow.source)
 
-    def choose(self, ways: Sequence[T]) -> T:
-        """One of several ways that AWS may take; `ways` tells the caller to follow the others too."""
-        self.ways = max(self.ways, len(ways))
-        return ways[self.flow.way % len(ways)]
+    def choose(self, alternatives: Sequence[T]) -> T:
+        """Return the alternative that `flow.way` selects.
+
+        Their number is recorded in `self.ways`, so that the caller can follow the others too.
+        """
+        self.ways = max(self.ways, len(alternatives))
+        return alternatives[self.flow.way % len(alternatives)]
 
     def avoids(self, route: Route) -> bool:
-        """Whether the route leads to a public NAT gateway that counts as a dead end."""
+        """Return whether the route leads to a public NAT gateway that counts as a dead end."""
         gateway = self.snapshot.nat_gateways.get(route.target)
         if gateway is None or not gateway.public:
             return False
         return self.flow.avoids_public_nat or self.snapshot.is_dead_end(gateway, self.destination.address)
 
     def replace_sender(self, sender: Endpoint) -> None:
-        """Go on with the address of a NAT gateway."""
+        """Continue with a NAT gateway as the packet's source, and remember the previous source."""
         self.earlier_senders.append(self.flow.source)
         self.flow = self.flow._replace(source=sender)
 
     def redirect(self, destination: Endpoint) -> None:
-        """Go on from a NAT gateway to the sender that it had replaced."""
+        """Address a reply that has reached a NAT gateway to the sender that the gateway had replaced."""
         self.flow = self.flow._replace(destination=destination)
         self.left_subnets.clear()
 
@@ -129,7 +136,7 @@ class PacketPath:
         self.steps[-1].findings.extend(finding for finding in findings if finding is not None)
 
     def cross_border(self, subnets: Sequence[Subnet], *, egress: bool) -> None:
-        """Enter or leave a subnet, or one of several that the packet may be in."""
+        """Add the network ACL hop for entering or leaving a subnet, or one of several possible subnets."""
         if self.has_unknown_source:
             return
         acls = self.snapshot.acls
@@ -155,7 +162,7 @@ class PacketPath:
             )
 
     def limit_references(self, references: GroupReferences) -> None:
-        """Record that references to the sender's groups stop working here; later hops cannot restore them."""
+        """Record that rules naming the sender's security groups stop matching here; later hops cannot undo it."""
         if self.references.ingress is True:
             self.references = references
 
@@ -167,12 +174,12 @@ class PacketPath:
         else:
             links = links_of(self.snapshot, gateway, site=self.flow.source, hsm=self.destination)
         best_link = links.best
-        taken = PathStep(kind=HopKind.VPN, id=f"links of {gateway.gateway_id}")
+        best_link_step = PathStep(kind=HopKind.VPN, id=f"links of {gateway.gateway_id}")
         if best_link:
-            taken = PathStep(kind=best_link.kind, id=best_link.id)
-            taken.findings += links.weigh_link(best_link, self.direction)
-        taken.findings += links.weigh_gaps(self.direction)
-        steps = [taken]
+            best_link_step = PathStep(kind=best_link.kind, id=best_link.id)
+            best_link_step.findings += links.weigh_link(best_link, self.direction)
+        best_link_step.findings += links.weigh_gaps(self.direction)
+        steps = [best_link_step]
         for link in (*links.links, *links.backups):
             findings = list(links.weigh_link(link, self.direction))
             if findings and link is not best_link:
@@ -192,7 +199,7 @@ class PacketPath:
         return any(finding.blocks for finding in self.findings)
 
     def hops_for_ports(self, span: PortRange) -> Iterator[CheckedHop]:
-        """Every hop with its findings for these ports."""
+        """Yield every hop with its findings, evaluating the network ACLs for these ports."""
         for step in self.steps:
             findings = tuple(step.findings)
             if step.crossing is not None:

@@ -1,4 +1,10 @@
-"""The last result of each probe, as an observation. The names in its details are a stored format."""
+"""Converts the results of connection tests ("probes") to and from a cluster's stored history.
+
+`net probe` stores the result for each client and HSM address as an `Observation`, the general record of what a command
+has read of a cluster. A failed probe stays an open problem until a later probe replaces it or it is dismissed.
+`status`, the screens and the check before deleting HSMs read the results with `past_probes`. The keys in an
+observation's `details` are a stored format.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +26,7 @@ _TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT,
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PastProbe:
-    """One client at one address of one HSM."""
+    """The result of one probe from one client to one address of an HSM."""
 
     client: str
     hsm_id: str
@@ -28,16 +34,19 @@ class PastProbe:
     at: datetime
     verdict: NetVerdict
     answer: str
-    """A word of `ProbeAnswer`; empty if the HSM could not be tested."""
+    """A value of `ProbeAnswer`; empty if the HSM could not be tested."""
     why: str
 
     @property
     def subject(self) -> Subject:
-        """What a later probe replaces."""
+        """The key under which the result is stored; a later probe with the same key replaces it."""
         return Subject(Topic.PROBE, f"{self.client} {self.address}")
 
     def stored(self) -> Observation:
-        """Its observation; a probe from this machine says nothing about a colleague's."""
+        """Return the observation to store.
+
+        A probe from this machine is marked private, because it says nothing about a colleague's machine.
+        """
         details = {
             "client": self.client,
             "hsm": self.hsm_id,
@@ -56,29 +65,34 @@ class PastProbe:
 
 
 def past_probes(observations: Sequence[Observation]) -> list[PastProbe]:
-    """The last probe of each client and address, unless it failed and was dismissed."""
-    troubled = {problem.finding.subject for problem in unclosed(observations)}
+    """Return the last probe of each client and address, unless it failed and was dismissed."""
+    open_subjects = {problem.finding.subject for problem in unclosed(observations)}
     probes = {}
-    for look in observations:
-        match look.details:
+    for observation in observations:
+        match observation.details:
             case {"client": client, "hsm": hsm, "address": address, "verdict": verdict, "answer": answer, "why": why}:
                 probes[client, address] = PastProbe(
                     client=str(client),
                     hsm_id=str(hsm),
                     address=str(address),
-                    at=look.at,
+                    at=observation.at,
                     verdict=NetVerdict(str(verdict)),
                     answer=str(answer),
                     why=str(why),
                 )
-    return [probe for probe in probes.values() if probe.verdict is NetVerdict.REACHABLE or probe.subject in troubled]
+    return [
+        probe for probe in probes.values() if probe.verdict is NetVerdict.REACHABLE or probe.subject in open_subjects
+    ]
 
 
 def probes_to_store(
-    results: Iterable[tuple[ProbePair, Outcome[ProbeResult]]], known: Sequence[Observation], now: datetime
+    results: Iterable[tuple[ProbePair, Outcome[ProbeResult]]], stored_observations: Sequence[Observation], now: datetime
 ) -> Iterator[Observation]:
-    """The results that replace the stored ones. Client SDK 5 needs only the first port, so no other counts."""
-    earlier = {probe.subject: probe for probe in past_probes(known)}
+    """Yield the observations for the results that should replace the stored ones.
+
+    Only the first HSM port counts, because Client SDK 5 needs no other.
+    """
+    earlier = {probe.subject: probe for probe in past_probes(stored_observations)}
     for pair, outcome in results:
         if isinstance(outcome, Failed) and isinstance(outcome.error, HostDown):
             continue  # no path was tested, and the host may be stopped on purpose
@@ -88,8 +102,12 @@ def probes_to_store(
 
 
 def connections_to_store(client: str, addresses: Mapping[str, str], now: datetime) -> list[Observation]:
-    """What it shows of the paths of a client that cloudhsm-cli there has connected to these addresses of HSMs."""
-    reached = partial(
+    """Return passed probes for the HSMs that cloudhsm-cli on the client has connected to.
+
+    Args:
+        addresses: The address of each such HSM, by HSM id.
+    """
+    passed_probe = partial(
         PastProbe,
         client=client,
         at=now,
@@ -97,7 +115,7 @@ def connections_to_store(client: str, addresses: Mapping[str, str], now: datetim
         answer=ProbeAnswer.OPEN_TLS_SERVER.value,
         why="cloudhsm-cli connected",
     )
-    return [reached(hsm_id=hsm_id, address=address).stored() for hsm_id, address in addresses.items()]
+    return [passed_probe(hsm_id=hsm_id, address=address).stored() for hsm_id, address in addresses.items()]
 
 
 def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -> PastProbe:
@@ -105,8 +123,8 @@ def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -
     answer = ""
     if isinstance(outcome, Failed):
         why = str(outcome.error)
-    elif judged := probe_alone(outcome.value):
-        verdict, why = judged
+    elif verdict_and_reason := probe_alone(outcome.value):
+        verdict, why = verdict_and_reason
         answer = outcome.value.answer.value
     else:
         why = f"the probe returned no result: {outcome.value.detail or outcome.value.answer}"
@@ -122,7 +140,10 @@ def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -
 
 
 def _replaces(probe: PastProbe, earlier: PastProbe | None) -> bool:
-    """Whether a probe got far enough to have seen an earlier failure again."""
+    """Return whether a probe may replace the stored one.
+
+    It replaces a failure only if it got far enough to detect that failure again.
+    """
     if earlier is None or earlier.verdict is NetVerdict.REACHABLE or not earlier.answer:
         return True
     if probe.answer == ProbeAnswer.OPEN:  # TCP only

@@ -1,4 +1,6 @@
-"""VPC peering: connects two VPCs and nothing behind them.
+"""Parses VPC peerings, and checks whether a peering can carry a packet to its destination.
+
+`vpc_path.py` calls these checks when a route leads to a peering. A peering connects two VPCs and nothing behind them.
 
 Source: VPC peering guide, "VPC peering limitations" (no transitive peering, no edge-to-edge routing, no overlapping
 CIDRs).
@@ -15,7 +17,7 @@ from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.security_group import GroupReferences
 
 NEXT_STEPS = " After the fix, check again for the commands that accept the new peering and route to it."
-_COMING = frozenset({"initiating-request", "pending-acceptance", "provisioning"})
+_PENDING_STATES = frozenset({"initiating-request", "pending-acceptance", "provisioning"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,7 +31,7 @@ class Side:
 
     @classmethod
     def read(cls, row: Row) -> Side:
-        """The side of a requester's or an accepter's VPC info."""
+        """Parse the `RequesterVpcInfo` or `AccepterVpcInfo` of a peering."""
         primary_cidr = row.cidr("CidrBlock")
         cidrs = row.cidrs("CidrBlockSet", "CidrBlock") + row.cidrs("Ipv6CidrBlockSet", "Ipv6CidrBlock")
         if not cidrs and primary_cidr is not None:
@@ -49,10 +51,11 @@ class Peering:
     id: str
     status: str
     sides: tuple[Side, Side]
+    """The requester's VPC, then the accepter's."""
 
     @classmethod
     def read(cls, row: Row) -> Peering:
-        """The peering of a DescribeVpcPeeringConnections row."""
+        """Parse a row of DescribeVpcPeeringConnections."""
         return cls(
             id=row.need("VpcPeeringConnectionId"),
             status=row.row("Status").need("Code"),
@@ -62,21 +65,21 @@ class Peering:
     @property
     def has_ended(self) -> bool:
         """Whether it can never carry packets again."""
-        return self.status != "active" and self.status not in _COMING
+        return self.status != "active" and self.status not in _PENDING_STATES
 
     def far_side(self, vpc_id: str) -> Side:
-        """The other VPC of the peering."""
+        """Return the side of the peering that is not this VPC."""
         if self.sides[0].vpc_id == vpc_id:
             return self.sides[1]
         return self.sides[0]
 
     def joins(self, vpc_id: str, other_vpc_id: str) -> bool:
-        """Whether it connects these two VPCs."""
+        """Return whether the peering connects these two VPCs."""
         return {side.vpc_id for side in self.sides} == {vpc_id, other_vpc_id}
 
 
 def check_state(peering: Peering, direction: Direction) -> NetFinding | None:
-    """Only an active peering carries packets; one between overlapping IPv4 prefixes never becomes active."""
+    """Return a finding unless the peering is active. One between overlapping IPv4 prefixes never is."""
     if peering.status == "active":
         return None
     requester_cidrs, accepter_cidrs = ([cidr for cidr in side.cidrs if cidr.family == 4] for side in peering.sides)
@@ -96,7 +99,7 @@ def check_state(peering: Peering, direction: Direction) -> NetFinding | None:
     if peering.status == "pending-acceptance":
         fix = aws_command("ec2", "accept-vpc-peering-connection", "--vpc-peering-connection-id", peering.id)
         fix_at = accepter.vpc_id
-    elif peering.status in _COMING:
+    elif peering.status in _PENDING_STATES:
         fix = aws_command("ec2", "describe-vpc-peering-connections", "--vpc-peering-connection-ids", peering.id)
     else:
         fix = [request_peering(requester, accepter)]
@@ -106,7 +109,7 @@ def check_state(peering: Peering, direction: Direction) -> NetFinding | None:
 
 
 def request_peering(requester: Side, accepter: Side) -> FixStep:
-    """The step that requests a new peering."""
+    """Return the fix step that requests a new peering."""
     options = ["--vpc-id", requester.vpc_id, "--peer-vpc-id", accepter.vpc_id]
     if accepter.owner_id not in ("", requester.owner_id):
         options += ["--peer-owner-id", accepter.owner_id]
@@ -117,7 +120,10 @@ def request_peering(requester: Side, accepter: Side) -> FixStep:
 
 
 def check_far_end(peering: Peering, near_vpc: str, destination: Endpoint, direction: Direction) -> NetFinding | None:
-    """A peering reaches only its other VPC: no third VPC, and nothing behind a gateway."""
+    """Return a finding unless the destination is in the peering's other VPC.
+
+    A peering reaches no third VPC, and nothing behind a gateway.
+    """
     far_vpc = peering.far_side(near_vpc).vpc_id
     if not destination.vpc_id:
         return make_finding(
@@ -141,7 +147,7 @@ def check_far_end(peering: Peering, near_vpc: str, destination: Endpoint, direct
 
 
 def references_across(peering: Peering) -> GroupReferences:
-    """Security group references work across an active peering within one region, but not between regions."""
+    """Return whether security group references work across the peering: only within one region."""
     requester_region, accepter_region = (side.region for side in peering.sides)
     if not requester_region or not accepter_region:
         return GroupReferences(ingress=None, egress=None, broken_at=peering.id)

@@ -1,6 +1,7 @@
-"""Pods of EKS: by default the VPC CNI gives IPv4 packets that leave the VPC the primary address of the node.
+"""Recognizes clients that are EKS pods, whose packets may reach an HSM from their node's address.
 
-No EC2 call shows whether that is switched off. Source: EKS user guide, "SNAT for Pods".
+By default the VPC CNI gives IPv4 packets that leave the VPC the primary address of the node. No EC2 call shows whether
+that is switched off, so `explain.py` checks the path for both addresses. Source: EKS user guide, "SNAT for Pods".
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _SETTING = "AWS_VPC_K8S_CNI_EXTERNALSNAT"
 
 
 def leaves_as_node(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
-    """Whether the client is a pod whose packets to this HSM may get the address of its node."""
+    """Return whether the client is a pod whose packets to this HSM may get the address of its node."""
     interface = client.interface
     if interface is None or client.address.family != 4 or client.vpc_id == hsm.vpc_id:
         return False
@@ -27,7 +28,7 @@ def leaves_as_node(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
 
 
 def node_of(snapshot: Snapshot, pod: Endpoint) -> Endpoint | None:
-    """The primary interface of a pod's node, or None if the snapshot does not have it."""
+    """Return the endpoint of the primary interface of a pod's node; None if the snapshot lacks it."""
     for interface in _interfaces_of_node(snapshot, pod):
         address = interface.address(4)
         subnet = snapshot.subnets.get(interface.subnet_id)
@@ -38,7 +39,7 @@ def node_of(snapshot: Snapshot, pod: Endpoint) -> Endpoint | None:
 
 
 def source_translated(pod: Endpoint, node: Endpoint | None) -> NetFinding:
-    """A remark: the address that the HSM sees."""
+    """Return a remark that the HSM may see the node's address instead of the pod's."""
     address = "the primary address"
     if node is not None:
         address = f"{node.address}, the address"

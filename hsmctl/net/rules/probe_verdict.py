@@ -1,7 +1,8 @@
-"""Combine the static verdict and the probe into one verdict, and say whether they agree.
+"""Combines the predicted and the tested result for a connection into the verdict of `net probe`.
 
-If they contradict each other, the sentence says so. A path that the static analysis calls blocked stays so after a test
-that failed; after one that reached an HSM it is unknown, never reachable.
+The "static" verdict is what `net explain` predicts from the AWS configuration; the probe is a real connection. If they
+contradict each other, the resulting sentence says so. A path that is predicted to be blocked stays blocked after a
+failed probe. After a probe that reached an HSM it is unknown, never reachable.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ class Agreement(StrEnum):
     PROBE_DECIDES = "probe_decides"
     """The static verdict is unknown."""
     STATIC_DECIDES = "static_decides"
-    """The probe had no result, or there was none."""
+    """No probe was run, or the probe had no result."""
 
 
 @dataclass(frozen=True, slots=True)
 class Combined:
-    """The verdict on one pair, and why."""
+    """The verdict for one client and HSM port, with a sentence that explains it."""
 
     verdict: NetVerdict
     agreement: Agreement

@@ -1,4 +1,7 @@
-"""The account and the region of each resource in a snapshot: where a command about it must be run."""
+"""Works out the AWS account and region (the "place") of each resource in a network snapshot.
+
+`runnable_fixes.py` uses this to say where the AWS CLI command of a fix must be run.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ class Place(NamedTuple):
 
 
 def places_of(snapshot: Snapshot) -> dict[str, Place]:
-    """The place of each resource by its id. That of an attachment is the place of what it attaches."""
+    """Return the place of each resource by its id. An attachment has the place of what it attaches."""
     places = _vpc_places(snapshot)
     unknown = Place()
     for section in (snapshot.subnets, snapshot.tables, snapshot.acls, snapshot.vpn_gateways or {}):
@@ -34,14 +37,17 @@ def places_of(snapshot: Snapshot) -> dict[str, Place]:
 
 
 def _vpc_places(snapshot: Snapshot) -> dict[str, Place]:
-    """The visible VPCs, and those that only a peering shows."""
+    """Return the places of the visible VPCs, and of those that only a peering shows."""
     sides = (side for peering in (snapshot.peerings or {}).values() for side in peering.sides)
     places = {side.vpc_id: Place(side.owner_id, side.region) for side in sides}
     return places | {vpc.id: Place(vpc.owner_id, vpc.region) for vpc in snapshot.vpcs.values()}
 
 
 def _add_transit_gateways(snapshot: Snapshot, places: dict[str, Place]) -> None:
-    """A transit gateway is in the region of the VPCs that are attached to it."""
+    """Add transit gateways, their attachments and route tables to `places`.
+
+    A transit gateway is in the region of the VPCs that are attached to it.
+    """
     regions = {
         attachment.gateway_id: places[attachment.vpc_id].region
         for attachment in snapshot.vpc_attachments or ()

@@ -1,4 +1,8 @@
-"""VPC route tables: which route a packet takes. Source: VPC user guide, "Route priority"."""
+"""Parses VPC route tables, and chooses the route that a packet to a given address takes.
+
+The path analysis and the snapshot collector both call `choose_route`, so they follow the same paths. Source: VPC user
+guide, "Route priority".
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ class Route:
 
     @classmethod
     def read(cls, row: Row, lists: PrefixLists) -> Route:
-        """The route of a DescribeRouteTables row."""
+        """Parse a route of DescribeRouteTables; `lists` has the entries of the prefix lists that were read."""
         kind, target = _read_target(row)
         list_id = row.text("DestinationPrefixListId")
         cidr = row.cidr("DestinationCidrBlock") or row.cidr("DestinationIpv6CidrBlock")
@@ -78,7 +82,7 @@ class RouteTable:
 
     @classmethod
     def read(cls, row: Row, lists: PrefixLists) -> RouteTable:
-        """The table of a DescribeRouteTables row; an association with a public IPv4 pool has no user in the VPC."""
+        """Parse a row of DescribeRouteTables. An association with a public IPv4 pool adds nothing to `users`."""
         routes = tuple(Route.read(route_row, lists) for route_row in row.need_rows("Routes"))
         vpc_id = row.need("VpcId")
         return cls(
@@ -92,7 +96,7 @@ class RouteTable:
 
 
 def table_users(row: Row) -> tuple[str, ...]:
-    """The subnets and gateways of a table's associations, and the VPC if it is its main table."""
+    """Return the ids of the subnets and gateways associated with a table, and the VPC's for a main table."""
     users = []
     for association in row.need_rows("Associations"):
         if association.row("AssociationState").text("State") not in ("", "associated"):
@@ -116,7 +120,10 @@ class RouteChoice(NamedTuple):
 
 
 def choose_route(table: RouteTable, address: Address) -> RouteChoice | None:
-    """The route for an address: local before propagated ones, then the longest prefix, then the better type."""
+    """Return the route for an address, or None if no route matches.
+
+    A matching local route excludes propagated routes. Then the longest prefix wins, and then the type of route.
+    """
     matches = list(table.by_prefix.matches(address))
     if any(route.kind is TargetKind.LOCAL for _, route in matches):
         matches = [(cidr, route) for cidr, route in matches if not route.propagated]
@@ -130,12 +137,12 @@ def choose_route(table: RouteTable, address: Address) -> RouteChoice | None:
 
 
 def unread_lists(table: RouteTable) -> Iterator[str]:
-    """The prefix lists of a table that could not be read: any of them may contain a better route."""
+    """Yield the table's prefix lists that could not be read; any of them may contain a better route."""
     return (route.prefix_list for route in table.routes if route.unread)
 
 
 def private_target(table: RouteTable, address: Address) -> str:
-    """Where the table sends packets for a private address; "" if it drops them, or sends them to the internet."""
+    """Return the target for a private address; empty if the table drops it or sends it to the internet."""
     choice = choose_route(table, address)
     if choice is None or choice.route.kind is TargetKind.INTERNET or choice.route.state == "blackhole":
         return ""
@@ -143,7 +150,7 @@ def private_target(table: RouteTable, address: Address) -> str:
 
 
 def _rank(route: Route) -> int:
-    """Among equal prefixes: static, then prefix list, then propagated."""
+    """Return the priority among equal prefixes, lowest first: static, then prefix list, then propagated."""
     if route.propagated:
         return 2
     if route.prefix_list:

@@ -1,7 +1,11 @@
-"""Findings about VPC route tables.
+"""Builds the findings about VPC routes and their targets, with the AWS CLI commands that fix them.
 
-Sources: VPC user guide, "Route tables", "Route priority" and "Internet gateways"; EC2 API `RouteState`; VPN user
-guide, "Route tables and VPN route priority".
+`vpc_path.py` calls these functions while it follows a packet; `path` is that packet's path so far, with the network
+snapshot and the destination. For a missing route, this module also looks for the cause, and for a peering or gateway
+that a new route could use. A destination without a `vpc_id` is in an on-premises network (a "site").
+
+Sources: VPC user guide, "Route tables", "Route priority" and "Internet gateways"; EC2 API `RouteState`; VPN user guide,
+"Route tables and VPN route priority".
 """
 
 from __future__ import annotations
@@ -40,7 +44,7 @@ def check_route_state(path: PacketPath, table: RouteTable, choice: RouteChoice) 
         fix = _describe_command(table)
         target = missing_route_target(path, table.vpc_id)
         if path.destination.vpc_id and target is not None and route.target not in target:
-            fix = _route_command("replace-route", table.id, _destination_of(choice.cidr, route), target)
+            fix = _route_command("replace-route", table.id, _route_destination_option(choice.cidr, route), target)
         yield make_finding(FindingCode.RT_BLACKHOLE, direction, sentence, evidence=evidence, fix=fix)
     elif route.state == "filtered":
         yield make_finding(
@@ -69,13 +73,13 @@ def ambiguous_prefix_lists(
 
 
 def shadowed(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
-    """Report the private route, if any, over which a failing route takes precedence."""
+    """Report the route to a peering or gateway, if any, that the chosen, failing route takes precedence over."""
     if choice.runner_up is None or choice.route.kind is TargetKind.LOCAL:
         return
     cidr, route = choice.runner_up
     fix = _describe_command(table)
     if choice.route.kind is TargetKind.PEERING:  # a route to a gateway or firewall may be there to isolate
-        fix = _route_command("delete-route", table.id, _destination_of(choice.cidr, choice.route))
+        fix = _route_command("delete-route", table.id, _route_destination_option(choice.cidr, choice.route))
     if route.kind in _PRIVATE_TARGETS:
         yield make_finding(
             FindingCode.RT_SHADOWED,
@@ -150,7 +154,7 @@ def routing_loop(subnet_id: str, destination: Endpoint, direction: Direction) ->
 
 
 def core_network(identifier: str, direction: Direction) -> NetFinding:
-    """Report that cloud WAN is not checked."""
+    """Report that the path runs through a Cloud WAN core network, which hsmctl does not check."""
     return make_finding(
         FindingCode.CLOUDWAN_OPAQUE,
         direction,
@@ -175,7 +179,7 @@ def _route_command(verb: str, table_id: str, destination: tuple[str, str], targe
     return aws_command("ec2", verb, "--route-table-id", table_id, *destination, *target)
 
 
-def _destination_of(cidr: Cidr, route: Route) -> tuple[str, str]:
+def _route_destination_option(cidr: Cidr, route: Route) -> tuple[str, str]:
     if route.prefix_list:
         return ("--destination-prefix-list-id", route.prefix_list)
     return _destination_option(cidr)
@@ -192,7 +196,7 @@ def _describe_command(table: RouteTable) -> str:
 
 
 _LINK_IS_UP = frozenset({FindingCode.VGW_PROPAGATION_OFF, FindingCode.VPN_STATIC_ROUTE_MISSING})
-"""Reasons for a missing route to a site that a static route may go with."""
+"""The causes of a missing route to a site for which the link works, so that a static route is still a fix."""
 
 
 def missing_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterator[NetFinding]:
@@ -203,9 +207,9 @@ def missing_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterat
         path.direction,
         f"{table.id} of {subnet.id} has no route to {path.destination}.",
         evidence=(table.id, subnet.id, str(cidr)),
-        fix=_add_route(path, table, cidr),
+        fix=_add_route_fix(path, table, cidr),
     )
-    return _with_causes(path, table, finding)
+    return _prepend_causes(path, table, finding)
 
 
 def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iterator[NetFinding]:
@@ -220,13 +224,16 @@ def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iter
         f"{table.id} sends packets for {path.destination} to {route.target} ({route.kind}), {outcome}:"
         f" a separate route for {cidr} is missing.",
         evidence=(table.id, route.target, str(cidr)),
-        fix=_add_route(path, table, cidr),
+        fix=_add_route_fix(path, table, cidr),
     )
-    return _with_causes(path, table, finding)
+    return _prepend_causes(path, table, finding)
 
 
 def rerouted(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> NetFinding | None:
-    """Give a finding about a link that leads elsewhere its fix: a route over the right link, or a new link."""
+    """Return a finding about a connection that leads to the wrong place, with a fix added.
+
+    The fix is a route over the right connection, or a step towards creating that connection.
+    """
     table = path.snapshot.table_of(subnet)
     if finding is None or table is None or not path.destination.vpc_id:
         return finding
@@ -236,11 +243,11 @@ def rerouted(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> Ne
     not_active = check_state(peering, path.direction) if peering else None
     if not_active is not None:
         return finding.with_fix_of(not_active)
-    fix = _add_route(path, table, path.destination.prefixes[0])
+    fix = _add_route_fix(path, table, path.destination.prefixes[0])
     return finding.with_fix_of(make_finding(finding.code, finding.direction, "", evidence=(table.id,), fix=fix))
 
 
-def _add_route(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[FixStep]:
+def _add_route_fix(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[FixStep]:
     """Return the step that routes the prefix to the destination; it replaces a route that would take precedence."""
     target = missing_route_target(path, table.vpc_id)
     if target is None:
@@ -250,12 +257,15 @@ def _add_route(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[Fi
     choice = choose_route(table, path.destination.address)
     if choice is not None and cidr.covers(choice.cidr):
         verb = "replace-route"
-        destination = _destination_of(choice.cidr, choice.route)
+        destination = _route_destination_option(choice.cidr, choice.route)
     return [FixStep(_route_command(verb, table.id, destination, target), creates=(table.id, *destination))]
 
 
-def _with_causes(path: PacketPath, table: RouteTable, finding: NetFinding) -> Iterator[NetFinding]:
-    """Yield why a route is missing, then the finding. A route that went with its link comes back with it, too."""
+def _prepend_causes(path: PacketPath, table: RouteTable, finding: NetFinding) -> Iterator[NetFinding]:
+    """Yield the reasons why a route is missing, and then the finding itself.
+
+    If a broken link took the route away, the finding gets that link's fix, because the route returns with the link.
+    """
     causes = tuple(_why_missing(path, table))
     yield from causes
     obstacles = [cause for cause in causes if cause.blocks and cause.code not in _LINK_IS_UP]

@@ -1,7 +1,8 @@
-"""Make the fixes of one answer fit together, and say where each must be run.
+"""Reconciles the suggested fixes of one `net explain` result, and adds where each must be run.
 
-A rule sees one client and one HSM. Only the whole answer shows that two fixes would create the same object, or take the
-same rule number of a network ACL.
+A rule sees only one client and one HSM. Only the whole result shows that two fixes would create the same resource, or
+take the same rule number in a network ACL. This last step rewrites the fixes so that the operator can run them one
+after another, each in the right account and region (its "place").
 """
 
 from __future__ import annotations
@@ -16,12 +17,16 @@ from hsmctl.net.rules.snapshot import Snapshot
 
 
 def with_runnable_fixes(snapshot: Snapshot, pairs: Sequence[PairResult], region: str) -> tuple[PairResult, ...]:
-    """The pairs with fixes that can be run in turn, each different one once; `region` is that of the cluster."""
+    """Return the results with fixes that can be run in turn, each distinct fix once.
+
+    Args:
+        region: The cluster's region, used for resources whose own region is unknown.
+    """
     findings = dict.fromkeys(finding for pair in pairs for finding in pair.findings if finding.steps)
     if not findings:
         return tuple(pairs)
     places = places_of(snapshot)
-    commands = _Commands(finding.steps[0] for finding in findings)
+    commands = _FixCommands(finding.steps[0] for finding in findings)
     completed: dict[NetFinding, NetFinding] = {}
     for finding in findings:
         place = places.get(finding.fix_at, Place())
@@ -29,21 +34,22 @@ def with_runnable_fixes(snapshot: Snapshot, pairs: Sequence[PairResult], region:
             account=place.account or snapshot.accounts.owner_of(finding.fix_at) or snapshot.account,
             region=place.region or region,
         )
-        completed[finding] = _completed(finding, commands, place, snapshot.account)
+        completed[finding] = _complete_fix(finding, commands, place, snapshot.account)
     return tuple(
         replace(pair, findings=tuple(completed.get(finding, finding) for finding in pair.findings)) for pair in pairs
     )
 
 
-def _completed(finding: NetFinding, commands: _Commands, place: Place, own_account: str) -> NetFinding:
+def _complete_fix(finding: NetFinding, commands: _FixCommands, place: Place, own_account: str) -> NetFinding:
+    """Return the finding with its final commands, and their account and region."""
     sentence = finding.sentence
-    written = commands.fix_of(finding.steps, place)
-    if written is None:
+    calls_and_place = commands.fix_of(finding.steps, place)
+    if calls_and_place is None:
         acl_id, _ = finding.steps[0].numbered_in
         sentence += " No rule number is free before the rule that denies: give that rule a higher number first."
         calls = [aws_command("ec2", "describe-network-acls", "--network-acl-ids", acl_id)]
     else:
-        calls, place = written
+        calls, place = calls_and_place
     other_account = place.account if own_account and place.account != own_account else ""
     fix = joined(" && ", (AwsCommand(call.call, region=place.region, other_account=other_account) for call in calls))
     if finding.decides and other_account:
@@ -51,8 +57,8 @@ def _completed(finding: NetFinding, commands: _Commands, place: Place, own_accou
     return replace(finding, sentence=sentence, fix=fix, account=place.account, region=place.region)
 
 
-class _Commands:
-    """The commands written so far."""
+class _FixCommands:
+    """Builds the commands of all fixes, so that no step or ACL rule number is used twice."""
 
     def __init__(self, first_steps: Iterable[FixStep]) -> None:
         self._covered = {step.identity for step in first_steps}
@@ -61,23 +67,26 @@ class _Commands:
         self._taken_numbers: set[tuple[tuple[str, bool], int]] = set()
 
     def fix_of(self, steps: Sequence[FixStep], place: Place) -> tuple[list[AwsCommand], Place] | None:
-        """The commands and their place, the same for all fixes that begin alike; None if no rule number is left."""
+        """Return a fix's commands and their place; None if no ACL rule number is free.
+
+        All fixes with the same first step get the same result.
+        """
         identity = steps[0].identity
         if identity not in self._fixes:
-            self._fixes[identity] = self._write(steps, place)
+            self._fixes[identity] = self._build_fix(steps, place)
         return self._fixes[identity]
 
-    def _write(self, steps: Sequence[FixStep], place: Place) -> tuple[list[AwsCommand], Place] | None:
-        first_command = self._numbered(steps[0])
+    def _build_fix(self, steps: Sequence[FixStep], place: Place) -> tuple[list[AwsCommand], Place] | None:
+        first_command = self._assign_rule_number(steps[0])
         if not first_command:
             return None
         further_steps = [step for step in steps[1:] if step.identity not in self._covered]
         self._covered.update(step.identity for step in further_steps)
-        commands = filter(None, (first_command, *map(self._numbered, further_steps)))
+        commands = filter(None, (first_command, *map(self._assign_rule_number, further_steps)))
         return list(commands), place
 
-    def _numbered(self, step: FixStep) -> AwsCommand | None:
-        """The command, with a rule number if it needs one; None if none is left."""
+    def _assign_rule_number(self, step: FixStep) -> AwsCommand | None:
+        """Return the step's command, with a free ACL rule number if it needs one; None if none is left."""
         if step.free_numbers is None:
             return step.command
         for number in step.free_numbers:

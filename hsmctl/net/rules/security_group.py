@@ -1,9 +1,11 @@
-"""Security groups: whether the groups of an interface allow a connection.
+"""Parses security groups, and checks whether the groups of an interface allow a connection.
 
-A group is stateful, so only the first packet is checked: by the client's groups on the way out, by the HSM's on the
-way in. On some paths the sender's groups get lost; a rule that names a group cannot match then. Sources: VPC user
-guide, "Security group rules"; VPC peering guide, "Reference peer security groups"; transit gateway guide, "Security
-group referencing".
+A group is stateful, so `explain.py` checks only the first packet: against the client's groups on the way out, and the
+HSM's on the way in. Each of the two checks is an `Opening`, with the checked end as `near` and the other as `far`. Some
+paths, such as through a NAT gateway, lose the sender's groups; a rule that names a group cannot match then.
+
+Sources: VPC user guide, "Security group rules"; VPC peering guide, "Reference peer security groups"; transit gateway
+guide, "Security group referencing".
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ class Permission:
     stale_ids: tuple[str, ...]
     """The groups it names across a deleted peering."""
     unread_lists: tuple[str, ...]
+    """The ids of the prefix lists that the rule names and that could not be read."""
     sources: tuple[tuple[str, tuple[Cidr, ...]], ...] = ()
     """Each address range and prefix list as the rule names it, with its addresses."""
 
@@ -51,7 +54,7 @@ class SecurityGroup:
 
     @classmethod
     def read(cls, row: Row, lists: PrefixLists) -> SecurityGroup:
-        """The group of a DescribeSecurityGroups row."""
+        """Parse a row of DescribeSecurityGroups; `lists` has the entries of the prefix lists that were read."""
         return cls(
             id=row.need("GroupId"),
             ingress=tuple(_read_permissions(row, "IpPermissions", lists)),
@@ -61,7 +64,7 @@ class SecurityGroup:
         )
 
     def rules(self, *, egress: bool) -> tuple[Permission, ...]:
-        """The rules for one direction."""
+        """Return the outbound or the inbound rules."""
         return self.egress if egress else self.ingress
 
 
@@ -74,7 +77,9 @@ class GroupReferences:
     egress: bool | None = True
     """For egress rules that name the HSM's group."""
     broken_at: str = ""
+    """The id of the gateway, peering or appliance at which references stop working or become unknown."""
     why: str = ""
+    """The reason, as a clause that follows `broken_at` in a sentence."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +100,7 @@ class Opening:
 
 
 def check_opening(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
-    """None if any rule of the interface's groups allows the connection, else the reason."""
+    """Return None if a rule of the near end's groups allows the connection; otherwise a finding."""
     group_ids = opening.near.group_ids
     if group_ids is None:
         return not_read("NetworkInterfaces", f"the list of security groups of {opening.near.name}", Direction.FORWARD)
@@ -111,12 +116,14 @@ def check_opening(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetF
         return None
     if rules_naming_far_end and opening.references_work:
         return None
-    gap = _missing_data(opening, group_ids, groups, rules, rules_naming_far_end)
-    return gap or _not_allowed(opening, _fix(opening, groups), reference_lost=bool(rules_naming_far_end))
+    gap = _missing_data_finding(opening, group_ids, groups, rules, rules_naming_far_end)
+    return gap or _not_allowed_finding(
+        opening, _suggest_rule(opening, groups), reference_lost=bool(rules_naming_far_end)
+    )
 
 
 def check_stale_references(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
-    """A warning if a rule names a group across a deleted peering (EC2 `PeeringStatus`)."""
+    """Return a warning if an inbound rule names a group across a deleted peering (EC2 `PeeringStatus`)."""
     for group_id in opening.near.group_ids or ():
         if group_id not in groups:
             continue
@@ -142,19 +149,19 @@ def _names_far_end(rule: Permission, far: Endpoint) -> bool:
     return not rule.group_ids.isdisjoint(far.group_ids or ())
 
 
-def _missing_data(
+def _missing_data_finding(
     opening: Opening,
     group_ids: tuple[str, ...],
     groups: Mapping[str, SecurityGroup],
     rules: list[Permission],
     rules_naming_far_end: list[Permission],
 ) -> NetFinding | None:
-    """A finding about missing data that may contain a matching rule, or None."""
+    """Return a finding if data that was not read could contain a matching rule; otherwise None."""
     unread_groups = [group_id for group_id in group_ids if group_id not in groups]
     unread_lists = [name for rule in rules for name in rule.unread_lists]
     by_group = any(rule.group_ids for rule in rules) and opening.references_work is not False
     if opening.far.group_ids is None and by_group:
-        return _unknown_groups(opening, group_ids)
+        return _unknown_groups_finding(opening, group_ids)
     if unread_groups:
         return not_read("SecurityGroups", f"security group {unread_groups[0]}", Direction.FORWARD)
     if unread_lists:
@@ -167,8 +174,8 @@ def _missing_data(
     return None
 
 
-def _unknown_groups(opening: Opening, group_ids: tuple[str, ...]) -> NetFinding:
-    """The rules allow security groups only, and those of the other end are unknown."""
+def _unknown_groups_finding(opening: Opening, group_ids: tuple[str, ...]) -> NetFinding:
+    """Report that a rule allows by security group, but the groups of the far end are unknown."""
     far = opening.far
     if far.interface is not None:
         return not_read("NetworkInterfaces", f"the list of security groups of {far.name}", Direction.FORWARD)
@@ -182,8 +189,8 @@ def _unknown_groups(opening: Opening, group_ids: tuple[str, ...]) -> NetFinding:
     )
 
 
-def _not_allowed(opening: Opening, fix: GroupFix, *, reference_lost: bool) -> NetFinding:
-    """No rule matches, or one would match if the path kept the sender's groups."""
+def _not_allowed_finding(opening: Opening, fix: GroupFix, *, reference_lost: bool) -> NetFinding:
+    """Report that no rule matches or, with `reference_lost`, that one would if the path kept the groups."""
     near = opening.near
     far = opening.far
     references = opening.references
@@ -216,8 +223,12 @@ def _not_allowed(opening: Opening, fix: GroupFix, *, reference_lost: bool) -> Ne
     )
 
 
-def _fix(opening: Opening, groups: Mapping[str, SecurityGroup]) -> GroupFix:
-    """Outside its VPC a host is named by its address, which works over every link; a group only by itself."""
+def _suggest_rule(opening: Opening, groups: Mapping[str, SecurityGroup]) -> GroupFix:
+    """Return the fix that adds the missing rule.
+
+    A single host in another VPC is named by its address, which works over every link. A client that is a security group
+    is named by that group wherever references work.
+    """
     same_vpc = opening.near.vpc_id == opening.far.vpc_id
     if not opening.egress:
         by_group = bool(opening.references_work) and (same_vpc or bool(opening.far.ranges))
@@ -225,12 +236,15 @@ def _fix(opening: Opening, groups: Mapping[str, SecurityGroup]) -> GroupFix:
     near_groups = [groups[group_id] for group_id in opening.near.group_ids or () if group_id in groups]
     default_group = next((group.id for group in near_groups if group.is_default), "")
     by_group = bool(opening.references_work) and same_vpc
-    hsm = replace(opening.far, ranges=_still_closed(opening, near_groups))
+    hsm = replace(opening.far, ranges=_prefixes_without_egress_rule(opening, near_groups))
     return let_client_out(opening.near, hsm, opening.port, default_group, by_group=by_group)
 
 
-def _still_closed(opening: Opening, near_groups: list[SecurityGroup]) -> tuple[Cidr, ...]:
-    """The cluster's prefixes without an outbound rule: one duplicate makes EC2 refuse a whole request."""
+def _prefixes_without_egress_rule(opening: Opening, near_groups: list[SecurityGroup]) -> tuple[Cidr, ...]:
+    """Return the cluster's prefixes that no outbound rule allows yet.
+
+    One duplicate rule makes EC2 refuse the whole request.
+    """
     first, last = ports_to_open((opening.port, opening.port))
     rules = [rule for group in near_groups for rule in group.egress if rule.ports[0] <= first and last <= rule.ports[1]]
     open_cidrs = [cidr for rule in rules for cidr in rule.cidrs]
@@ -259,7 +273,7 @@ def _read_permissions(row: Row, key: str, lists: PrefixLists) -> Iterator[Permis
 
 
 def _ports(row: Row) -> PortRange | None:
-    """The ports of the rule, or None if it does not apply to TCP."""
+    """Return the ports of the rule, or None if it does not apply to TCP."""
     protocol = row.need("IpProtocol").lower()
     if protocol in ("-1", "all"):
         return (0, 65535)

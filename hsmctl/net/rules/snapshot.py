@@ -1,8 +1,10 @@
-"""A snapshot: the describe_* answers of one collection, parsed and stored by id.
+"""Parses a network snapshot, the collected describe_* responses, into resources indexed by id.
 
-A section that is null or absent was not read. An empty section was read and has no objects. That is why the rules
-check `snapshot.vpns is None` before they conclude anything from a missing object. `missing_data` lists the sections;
-`DxConnections` and `VifRoutes` are optional.
+All rules of the network analysis read this `Snapshot` instead of calling AWS. The JSON has one section for each
+resource kind. `missing_data.py` lists the sections; `DxConnections` and `VifRoutes` are optional.
+
+A section that is null or absent was not read, whereas an empty section was read and has no resources. That is why a
+rule checks `snapshot.vpns is None` before it concludes anything from a missing resource.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ class VpnGateway:
 
     @classmethod
     def read(cls, row: Row) -> VpnGateway:
-        """The gateway of a DescribeVpnGateways row."""
+        """Parse a row of DescribeVpnGateways."""
         rows = row.need_rows("VpcAttachments")
         vpc_ids = [attachment.need("VpcId") for attachment in rows if attachment.need("State") == "attached"]
         return cls(id=row.need("VpnGatewayId"), vpc_id=next(iter(vpc_ids), ""))
@@ -78,7 +80,8 @@ class Snapshot:
     vpc_attachments: tuple[VpcAttachment, ...] | None
     transit_tables: Mapping[str, TransitTable]
     missing_transit_lists: Mapping[str, tuple[str, ...]]
-    """The unread prefix lists of each transit gateway route table; with one, it is not in `transit_tables`."""
+    """The prefix lists that could not be read, by transit gateway route table. A table that needs such a list is not in
+    `transit_tables`."""
     propagations: Mapping[str, frozenset[str] | None] | None
     """The attachments that propagate to each transit gateway route table."""
     vpn_gateways: Mapping[str, VpnGateway] | None
@@ -87,11 +90,13 @@ class Snapshot:
     dx_gateways: Mapping[str, DxGateway] | None
     dx_associations: tuple[Association, ...] | None
     dx_connections: Mapping[str, str]
+    """The state of each Direct Connect connection, by id."""
     vif_routes: Mapping[str, VifRoutes]
+    """The routes that each virtual interface exchanges, by interface id."""
     incomplete: frozenset[str] = frozenset()
-    """Sections with a row that lacks members; in these, a missing object proves nothing."""
+    """The sections in which a row lacked required fields; there a missing resource proves nothing."""
     unread_tables: frozenset[str] = frozenset()
-    """The users of route tables that lack members."""
+    """The ids of the subnets, gateways and VPCs whose route table lacked required fields."""
     accounts: Accounts = field(compare=False, repr=False)
     listed: frozenset[str] = frozenset()
     """The security groups and subnets of which all interfaces were read."""
@@ -102,32 +107,32 @@ class Snapshot:
         return self.accounts.home
 
     def lacks(self, section: str) -> bool:
-        """Whether an object may be missing in this section although it exists."""
+        """Return whether a resource may be missing from this section although it exists."""
         return section in self.incomplete
 
     def is_shared(self, vpc_id: str) -> bool:
-        """Whether an account that was not read shares this VPC; its gateways and peerings are hidden then."""
+        """Return whether the VPC's owner is an account that was not read, which hides its gateways and peerings."""
         vpc = self.vpcs.get(vpc_id)
         return vpc is not None and bool(self.account and vpc.owner_id) and vpc.owner_id not in self.accounts.read
 
     def vpc_cidr_at(self, vpc_id: str, address: Address) -> Cidr | None:
-        """The prefix of this VPC that contains the address; None if there is none, or the VPC is not visible."""
+        """Return the VPC's prefix that contains the address; None if there is none or the VPC is not visible."""
         vpc = self.vpcs.get(vpc_id)
         if vpc is None:
             return None
         return vpc.cidr_of(address)
 
     def subnets_at(self, address: Address) -> tuple[Subnet, ...]:
-        """The subnets that contain an address; several if VPCs overlap."""
+        """Return the subnets that contain an address; several if VPCs overlap."""
         return tuple(subnet for subnet in self.subnets.values() if any(cidr.holds(address) for cidr in subnet.cidrs))
 
     def is_unused(self, address: Address) -> bool:
-        """Whether a visible VPC has the address, but none of its subnets."""
+        """Return whether the address is in a fully visible VPC, but in none of its subnets."""
         in_vpc = any(vpc.cidr_of(address) and not self.is_shared(vpc.id) for vpc in self.vpcs.values())
         return in_vpc and not self.subnets_at(address)
 
     def hidden_vpc_at(self, address: Address) -> str:
-        """The VPC with this address, if a peering or a transit gateway leads there but the VPC is not visible."""
+        """Return the id of an invisible VPC that a peering or transit gateway shows to have the address, or ""."""
         sides = [
             side for peering in (self.peerings or {}).values() if peering.status == "active" for side in peering.sides
         ]
@@ -144,18 +149,21 @@ class Snapshot:
         return ""
 
     def table_of(self, subnet: Subnet) -> RouteTable | None:
-        """The route table of a subnet: its own, else the VPC's main one (VPC user guide, "Subnet route tables")."""
+        """Return a subnet's route table: its own, else the VPC's main table; None if it was not read.
+
+        Source: VPC user guide, "Subnet route tables".
+        """
         if subnet.id in self.unread_tables:
             return None
         return self.tables.get(subnet.id) or self.tables.get(subnet.vpc_id)
 
     def is_dead_end(self, gateway: NatGateway, address: Address) -> bool:
-        """Whether the own route table of a regional NAT gateway certainly has no way to a private address."""
+        """Return whether a regional NAT gateway's route table certainly has no route to a private address."""
         table = self.tables.get(gateway.id)
         return table is not None and not any(unread_lists(table)) and not private_target(table, address)
 
     def vpc_attachment(self, gateway_id: str, vpc_id: str) -> VpcAttachment | None:
-        """The attachment of this VPC to this transit gateway, preferably one that works, or None."""
+        """Return the VPC's attachment to this transit gateway, preferably an available one, or None."""
         attachments = [
             attachment
             for attachment in self.vpc_attachments or ()
@@ -165,7 +173,7 @@ class Snapshot:
         return next(iter(available or attachments), None)
 
     def interface_named(self, identifier: str) -> Interface | None:
-        """The interface with this id, or the first of the instance with this id, or None."""
+        """Return the interface with this id, or the first one of the instance with this id, or None."""
         interfaces = (self.interfaces or {}).values()
         return next(
             (
@@ -177,25 +185,25 @@ class Snapshot:
         )
 
     def interfaces_at(self, address: Address) -> tuple[Interface, ...]:
-        """The interfaces that have an address; several if VPCs overlap."""
+        """Return the interfaces that have this address; several if VPCs overlap."""
         return tuple(interface for interface in (self.interfaces or {}).values() if interface.answers(address))
 
     def members_of(self, group_id: str) -> tuple[Interface, ...]:
-        """The interfaces with a security group."""
+        """Return the interfaces that have this security group."""
         interfaces = (self.interfaces or {}).values()
         return tuple(interface for interface in interfaces if group_id in (interface.group_ids or ()))
 
     def is_default_group(self, group_id: str) -> bool:
-        """Whether it is the group that every interface of its VPC gets unless it names another."""
+        """Return whether this is a VPC's default security group."""
         return group_id in self.groups and self.groups[group_id].is_default
 
     def vpc_of(self, interface: Interface) -> str:
-        """The VPC of an interface, "" if its subnet is unknown."""
+        """Return the id of an interface's VPC; empty if its subnet is unknown."""
         subnet = self.subnets.get(interface.subnet_id)
         return subnet.vpc_id if subnet else ""
 
     def prefixes(self) -> Iterator[Cidr]:
-        """All prefixes in rules and routes: where addresses of a client range may be treated differently."""
+        """Yield all prefixes in networks, rules and routes: the boundaries at which to split a client's range."""
         yield from (cidr for vpc in self.vpcs.values() for cidr in vpc.cidrs)
         yield from (cidr for subnet in self.subnets.values() for cidr in subnet.cidrs)
         yield from (cidr for peering in (self.peerings or {}).values() for side in peering.sides for cidr in side.cidrs)
@@ -214,12 +222,14 @@ class Snapshot:
 
 
 def read_snapshot(document: object, account: str = "") -> Snapshot:
-    """Parse the snapshot in a JSON object, which this account has read.
+    """Parse a snapshot from a JSON object.
 
-    A row that lacks members is left out; the others count as usual.
+    A row that lacks required fields is left out, and its section is marked incomplete.
 
-    Raises:
-        UsageError: part of it cannot be from a describe_* answer; the error names the place.
+    Raises UsageError if a part cannot be from a describe_* response; the error names the place.
+
+    Args:
+        account: The account that collected the snapshot; by default the one that the snapshot names.
     """
     row = row_of(document, "snapshot")
     lists = dict(_read_lists(row))
@@ -252,7 +262,7 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
         attachments=attachments_by_key,
         vpc_attachments=reader.values("TransitGatewayVpcAttachments", VpcAttachment.read),
         transit_tables=dict(_read_transit_tables(row, lists)),
-        missing_transit_lists={name: missing_lists(rows, lists) for name, rows in _tables(row, "TgwRoutes")},
+        missing_transit_lists={name: missing_lists(rows, lists) for name, rows in _lists_by_id(row, "TgwRoutes")},
         propagations=_read_propagations(row),
         vpn_gateways=reader.by_id("VpnGateways", VpnGateway.read),
         vpns=reader.by_id("VpnConnections", Vpn.read),
@@ -263,29 +273,31 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
             connection.text("connectionId"): connection.text("connectionState")
             for connection in row.rows("DxConnections")
         },
-        vif_routes={name: VifRoutes.read(rows) for name, rows in _tables(row, "VifRoutes")},
+        vif_routes={name: VifRoutes.read(rows) for name, rows in _lists_by_id(row, "VifRoutes")},
         listed=frozenset(row.row("_collection").texts("listed")),
         incomplete=frozenset(reader.incomplete),
-        unread_tables=frozenset(user for table in reader.incomplete.get("RouteTables", ()) for user in _users(table)),
+        unread_tables=frozenset(
+            user for table in reader.incomplete.get("RouteTables", ()) for user in _incomplete_table_users(table)
+        ),
         accounts=Accounts(row, account or row.row("_collection").text("account")),
     )
 
 
 class _SectionReader:
-    """Reads the rows of sections, and remembers those that lack members."""
+    """Parses the rows of sections, and records the rows that lack required fields."""
 
     def __init__(self, row: Row) -> None:
         self._row = row
         self.incomplete: dict[str, list[Row]] = {}
 
     def values(self, section: str, read: Callable[[Row], T]) -> tuple[T, ...] | None:
-        """The values of a section, or None if it was not read."""
+        """Return the parsed rows of a section, or None if it was not read."""
         if self._row.has(section):
             return tuple(parsed for _, parsed in self._complete_rows(section, read))
         return None
 
     def by_id(self, section: str, read: Callable[[Row], T]) -> dict[str, T] | None:
-        """The values of a section by id, or None if it was not read; if an id appears twice, the last one."""
+        """Return the parsed rows by id, or None if the section was not read. Of duplicates the last counts."""
         key = _ID_KEYS[section]
         if self._row.has(section):
             return {row.text(key): parsed for row, parsed in self._complete_rows(section, read)}
@@ -299,8 +311,8 @@ class _SectionReader:
                 self.incomplete.setdefault(section, []).append(row)
 
 
-def _users(table: Row) -> tuple[str, ...]:
-    """The users of a route table that lacks members."""
+def _incomplete_table_users(table: Row) -> tuple[str, ...]:
+    """Return the subnets, gateways and VPC that use an incomplete route table, as far as its row says."""
     if table.has("Associations"):
         return table_users(table)
     return ()
@@ -324,32 +336,32 @@ _ID_KEYS = {
 }
 
 
-def _tables(row: Row, section: str) -> Iterator[tuple[str, tuple[Row, ...]]]:
-    """The lists of a section that maps names to lists; a list that is null was not read and is left out."""
+def _lists_by_id(row: Row, section: str) -> Iterator[tuple[str, tuple[Row, ...]]]:
+    """Yield the id and rows of each list in a section that maps ids to lists; skip null (unread) lists."""
     lists_by_name = row.row(section)
     return ((name, lists_by_name.rows(name)) for name in lists_by_name.value if lists_by_name.has(name))
 
 
 def _read_transit_tables(row: Row, lists: PrefixLists) -> Iterator[tuple[str, TransitTable]]:
-    """The route tables of transit gateways; one with a route that lacks members or its prefix list was not read."""
-    for name, rows in _tables(row, "TgwRoutes"):
+    """Yield the transit gateway route tables; skip one with an incomplete route or an unread prefix list."""
+    for name, rows in _lists_by_id(row, "TgwRoutes"):
         routes = [route for route in rows if route.has("TransitGatewayAttachments") or route.has("State")]
         with suppress(IncompleteRow):
             yield name, read_table(routes, lists)
 
 
 def _read_lists(row: Row) -> Iterator[tuple[str, tuple[Cidr, ...]]]:
-    """The entries of each prefix list that was read; they are texts or rows with `Cidr`."""
+    """Yield the entries of each prefix list that was read; they may be strings or rows with `Cidr`."""
     lists_by_name = row.row("PrefixLists")
     for name, entries in lists_by_name.value.items():
         if isinstance(entries, list) and all(isinstance(entry, str) for entry in entries):
-            yield name, tuple(_cidr(text, f"{lists_by_name.place}.{name}") for text in lists_by_name.texts(name))
+            yield name, tuple(_parse_cidr(text, f"{lists_by_name.place}.{name}") for text in lists_by_name.texts(name))
         elif entries is not None:
             with suppress(IncompleteRow):
                 yield name, lists_by_name.cidrs(name, "Cidr")
 
 
-def _cidr(text: str, place: str) -> Cidr:
+def _parse_cidr(text: str, place: str) -> Cidr:
     try:
         return Cidr.parse(text)
     except ValueError:

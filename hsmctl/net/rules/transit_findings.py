@@ -1,4 +1,8 @@
-"""Findings about transit gateways, and the checks that need only one object.
+"""Builds the findings about transit gateways, with the AWS CLI commands that fix them.
+
+`transit_path.py` follows a packet and calls these functions when it meets a problem. The `check_*` functions examine
+one attachment themselves. A parameter `new_routes` has the commands for static routes that would fix the problem; if it
+is empty, the fix usually only shows the existing routes.
 
 Sources: transit gateway guide, "How transit gateways work" (Availability Zones, route table association and
 propagation, black-hole routes), "Transit gateway peering attachments" (static routes only).
@@ -16,7 +20,7 @@ from hsmctl.net.rules.transit_gateway import Attachment, TransitRoute, VpcAttach
 
 
 def check_attachment(attachment: VpcAttachment, family: int, direction: Direction) -> Iterator[NetFinding]:
-    """An attachment works while it is available, and carries IPv6 only if that is enabled."""
+    """Yield findings if a VPC attachment is not usable, or IPv6 is needed and not known to be enabled."""
     yield from check_state(attachment, direction)
     if family == 6 and attachment.carries_ipv6 is None:
         yield not_read("TransitGatewayVpcAttachments", f"the IPv6 support of {attachment.id}", direction)
@@ -31,7 +35,7 @@ def check_attachment(attachment: VpcAttachment, family: int, direction: Directio
 
 
 def check_state(attachment: Attachment | VpcAttachment, direction: Direction) -> Iterator[NetFinding]:
-    """An attachment works while it is available or being modified."""
+    """Yield a finding unless the attachment is available or being modified."""
     if attachment.is_usable:
         return
     if attachment.state == "pendingAcceptance":
@@ -49,7 +53,7 @@ def check_state(attachment: Attachment | VpcAttachment, direction: Direction) ->
 
 
 def not_in_zone(attachment: VpcAttachment, subnet_id: str, zone: str, direction: Direction) -> NetFinding:
-    """A packet enters a transit gateway only in a zone where its VPC's attachment has a subnet."""
+    """Report that the attachment has no subnet in the sender's zone, so packets cannot enter the gateway."""
     consequence = "its packets are lost" if direction is Direction.FORWARD else "the replies of this HSM are lost"
     return make_finding(
         FindingCode.TGW_AZ_NOT_ATTACHED,
@@ -61,7 +65,7 @@ def not_in_zone(attachment: VpcAttachment, subnet_id: str, zone: str, direction:
 
 
 def appliance_mode_off(attachment: VpcAttachment) -> NetFinding:
-    """Without appliance mode, request and reply each stay in the zone where they entered the gateway."""
+    """Report that appliance mode is off, so request and reply each stay in the zone where they entered."""
     return make_finding(
         FindingCode.TGW_APPLIANCE_MODE_OFF,
         Direction.BOTH,
@@ -74,7 +78,7 @@ def appliance_mode_off(attachment: VpcAttachment) -> NetFinding:
 
 
 def not_attached(vpc_id: str, gateway_id: str, subnet_ids: Sequence[str], direction: Direction) -> NetFinding:
-    """A VPC needs its own attachment to use a transit gateway."""
+    """Report that a VPC has no attachment to the transit gateway; the fix attaches `subnet_ids`."""
     command = aws_command(
         *("ec2", "create-transit-gateway-vpc-attachment", "--transit-gateway-id", gateway_id),
         *("--vpc-id", vpc_id, "--subnet-ids", *subnet_ids),
@@ -89,9 +93,12 @@ def not_attached(vpc_id: str, gateway_id: str, subnet_ids: Sequence[str], direct
 
 
 def no_table(attachment: Attachment, other_table: str, direction: Direction) -> NetFinding:
-    """Without an associated route table, an attachment's packets are dropped; policy tables are not checked.
+    """Report that an attachment has no route table, so its packets are dropped, or uses a policy table.
 
-    `other_table` is one that other attachments use, "" if there is none.
+    hsmctl does not check policy tables.
+
+    Args:
+        other_table: A route table that other attachments use, for the fix to associate; empty if there is none.
     """
     if attachment.policy_table_id:
         return make_finding(
@@ -110,8 +117,8 @@ def no_table(attachment: Attachment, other_table: str, direction: Direction) -> 
             *("--transit-gateway-route-table-id", other_table),
         )
     else:
-        of_gateway = f"Name=transit-gateway-id,Values={attachment.gateway_id}"
-        command = aws_command("ec2", "describe-transit-gateway-route-tables", "--filters", of_gateway)
+        gateway_filter = f"Name=transit-gateway-id,Values={attachment.gateway_id}"
+        command = aws_command("ec2", "describe-transit-gateway-route-tables", "--filters", gateway_filter)
     return make_finding(
         FindingCode.TGW_NO_ASSOCIATION,
         direction,
@@ -123,7 +130,7 @@ def no_table(attachment: Attachment, other_table: str, direction: Direction) -> 
 
 
 def no_route(table_id: str, destination: Address, new_routes: list[FixStep], direction: Direction) -> NetFinding:
-    """A packet without a matching route is dropped."""
+    """Report that a transit gateway route table has no route to the destination."""
     return make_finding(
         FindingCode.TGW_NO_ROUTE,
         direction,
@@ -134,7 +141,7 @@ def no_route(table_id: str, destination: Address, new_routes: list[FixStep], dir
 
 
 def not_propagated(table_id: str, attachment_id: str, direction: Direction) -> NetFinding:
-    """An attachment's routes are only in the tables it propagates to."""
+    """Report that an attachment does not propagate its routes to a route table."""
     return make_finding(
         FindingCode.TGW_PROPAGATION_MISSING,
         direction,
@@ -150,7 +157,7 @@ def not_propagated(table_id: str, attachment_id: str, direction: Direction) -> N
 def needs_static(
     table_id: str, destination: Address, peering: Attachment, new_routes: list[FixStep], direction: Direction
 ) -> NetFinding:
-    """Networks behind a peered transit gateway need static routes."""
+    """Report that a destination behind a peered transit gateway lacks the static route that it needs."""
     return make_finding(
         FindingCode.TGW_PEERING_NO_STATIC,
         direction,
@@ -161,7 +168,7 @@ def needs_static(
 
 
 def blackhole_route(table_id: str, route: TransitRoute, new_routes: list[FixStep], direction: Direction) -> NetFinding:
-    """A blackhole route takes part in the choice like any other, and drops the packet."""
+    """Report that the best matching route is a blackhole route, which drops the packet."""
     return make_finding(
         FindingCode.TGW_BLACKHOLE,
         direction,
@@ -175,7 +182,7 @@ def blackhole_route(table_id: str, route: TransitRoute, new_routes: list[FixStep
 def leads_elsewhere(
     table_id: str, route: TransitRoute, destination: str, new_routes: list[FixStep], direction: Direction
 ) -> NetFinding:
-    """The chosen route leads somewhere else than wanted, or to something that cannot be checked."""
+    """Report that the route leads away from the destination, or to a type of attachment that is not checked."""
     attachment_id, kind, resource_id = route.attachments[0]
     if kind in _CHECKED_KINDS:
         code = FindingCode.TGW_ROUTE_WRONG_ATTACHMENT

@@ -1,7 +1,10 @@
-"""The static routes that a transit gateway route table needs for a destination, where a static route is right.
+"""Suggests static routes for a transit gateway route table that does not lead to a packet's destination.
+
+`transit_path.py` puts the resulting AWS CLI commands into its findings. `path` is the packet's path so far, with the
+network snapshot and the destination; a "site" is an on-premises network.
 
 A static route beats a propagated one and does not fail over, and a blackhole route may keep other networks apart. So no
-route is removed, and none leads to a link that is down. Source: transit gateway guide, "Route evaluation order".
+fix removes a route, and none leads to a link that is down. Source: transit gateway guide, "Route evaluation order".
 """
 
 from __future__ import annotations
@@ -16,7 +19,10 @@ from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment, TransitRoute,
 
 
 def new_routes(path: PacketPath, gateway_id: str, table_id: str) -> list[FixStep]:
-    """Routes for the prefixes of the destination that fare like its address; empty if no static route is right."""
+    """Return the commands that create static routes to the destination; empty if none is appropriate.
+
+    They cover each prefix of the destination that the table now routes like the destination's address.
+    """
     attachment_id = _attachment_to_destination(path, gateway_id)
     table = path.snapshot.transit_tables.get(table_id)
     if not attachment_id or table is None:
@@ -24,15 +30,15 @@ def new_routes(path: PacketPath, gateway_id: str, table_id: str) -> list[FixStep
     destination = path.destination
     present_route = choose_route(table, destination.address)
     own_prefix, *other_prefixes = destination.prefixes
-    cidrs = list(_narrower_than(present_route, own_prefix, destination.address))
+    cidrs = list(_prefixes_overriding_route(present_route, own_prefix, destination.address))
     for prefix in other_prefixes:
         if choose_route(table, prefix.address) == present_route:
-            cidrs += _narrower_than(present_route, prefix, prefix.address)
+            cidrs += _prefixes_overriding_route(present_route, prefix, prefix.address)
     return [_create_route(table_id, cidr, attachment_id) for cidr in cidrs]
 
 
 def peering_to_destination(path: PacketPath, gateway_id: str) -> Attachment | None:
-    """The attachment to a peered gateway that has the destination's VPC, or None."""
+    """Return the attachment to a peered gateway to which the destination's VPC is attached, or None."""
     for attachment in _attachments_of(path, gateway_id):
         if attachment.kind in PEERINGS and path.snapshot.vpc_attachment(
             attachment.resource_id, path.destination.vpc_id
@@ -42,7 +48,7 @@ def peering_to_destination(path: PacketPath, gateway_id: str) -> Attachment | No
 
 
 def site_links(path: PacketPath, gateway_id: str) -> dict[Attachment, SiteLinks]:
-    """The gateway's attachments to sites, each with its links as a reply to the destination finds them."""
+    """Return the gateway's attachments to sites, each with its links checked for the on-premises destination."""
     return {
         site: links_of(path.snapshot, SiteGateway(gateway_id, (site,)), path.destination, path.flow.source)
         for site in _attachments_of(path, gateway_id)
@@ -51,7 +57,7 @@ def site_links(path: PacketPath, gateway_id: str) -> dict[Attachment, SiteLinks]
 
 
 def has_static_routing(path: PacketPath, site: Attachment) -> bool:
-    """Whether the attachment is a VPN without BGP, which has no routes to propagate."""
+    """Return whether the attachment is a VPN without BGP, which has no routes to propagate."""
     vpn = (path.snapshot.vpns or {}).get(site.resource_id)
     return vpn is not None and bool(vpn.static)
 
@@ -67,7 +73,10 @@ def _attachment_to_destination(path: PacketPath, gateway_id: str) -> str:
 
 
 def _attachment_to_site(path: PacketPath, gateway_id: str) -> str:
-    """A link that works and has no other to fail over to, or the one working link that needs static routes."""
+    """Return the id of the attachment that a static route to the site should use; empty if none is safe.
+
+    It must work, and be either the only attachment to a site or the only working one that needs static routes.
+    """
     links_by_site = site_links(path, gateway_id)
     sites = [site for site, links in links_by_site.items() if links.usable]
     if len(links_by_site) > 1:
@@ -82,8 +91,12 @@ def _attachments_of(path: PacketPath, gateway_id: str) -> Iterator[Attachment]:
     return (attachment for attachment in attachments if attachment.gateway_id == gateway_id)
 
 
-def _narrower_than(route: TransitRoute | None, prefix: Cidr, address: Address) -> list[Cidr]:
-    """The prefix if it takes precedence over the route, else the halves of the route, that of the address first."""
+def _prefixes_overriding_route(route: TransitRoute | None, prefix: Cidr, address: Address) -> list[Cidr]:
+    """Return the prefixes for new routes that take precedence over `route`.
+
+    That is `prefix` if it is longer. Otherwise it is the two halves of the route, the one with the address first; a
+    route for a single address cannot be overridden.
+    """
     if route is None or prefix.bits > route.cidr.bits:
         return [prefix]
     if route.cidr.bits == ADDRESS_BITS[address.family]:

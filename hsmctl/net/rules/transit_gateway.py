@@ -1,4 +1,7 @@
-"""Transit gateways: their attachments, which route a table chooses, and whether group references work across one.
+"""Parses transit gateways, their attachments and route tables, and chooses the route for an address.
+
+It also decides whether security group rules can name a group on the other side of a gateway. `transit_path.py` uses all
+this to follow a packet.
 
 Sources: transit gateway guide, "How transit gateways work" (Availability Zones, route evaluation order, route table
 association), "Transit gateway peering" (static routes only), "Security group referencing".
@@ -31,11 +34,12 @@ class TransitGateway:
 
     id: str
     references_groups: bool | None
+    """Whether security group referencing is enabled; None if the snapshot does not say."""
 
     @classmethod
     def read(cls, row: Row) -> TransitGateway:
-        """The gateway of a DescribeTransitGateways row."""
-        return cls(id=row.need("TransitGatewayId"), references_groups=_enabled(row, _REFERENCING))
+        """Parse a row of DescribeTransitGateways."""
+        return cls(id=row.need("TransitGatewayId"), references_groups=_is_option_enabled(row, _REFERENCING))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,7 +63,7 @@ class Attachment:
 
     @classmethod
     def read(cls, row: Row) -> Attachment:
-        """The attachment of a DescribeTransitGatewayAttachments row."""
+        """Parse a row of DescribeTransitGatewayAttachments."""
         association = row.row("Association")
         associated = association.text("State") in ("", "associated")
         names_table = association.has("TransitGatewayRouteTableId") or association.has("TransitGatewayPolicyTableId")
@@ -78,7 +82,7 @@ class Attachment:
 
     @property
     def is_removed(self) -> bool:
-        """Whether AWS only lists it for a while after its end."""
+        """Whether the attachment is gone or going; AWS still lists it for a while."""
         return self.state in ("deleting", "deleted", "rejected", "failed")
 
     @property
@@ -97,13 +101,14 @@ class VpcAttachment:
     state: str
     subnet_ids: tuple[str, ...]
     carries_ipv6: bool | None
-    """None, here and below, if the snapshot does not say."""
+    """Whether IPv6 support is enabled; None if the snapshot does not say."""
     appliance_mode: bool
     references_groups: bool | None
+    """Whether security group referencing is enabled; None if the snapshot does not say."""
 
     @classmethod
     def read(cls, row: Row) -> VpcAttachment:
-        """The attachment of a DescribeTransitGatewayVpcAttachments row."""
+        """Parse a row of DescribeTransitGatewayVpcAttachments."""
         options = row.row("Options")
         return cls(
             id=row.need("TransitGatewayAttachmentId"),
@@ -111,9 +116,9 @@ class VpcAttachment:
             vpc_id=row.need("VpcId"),
             state=row.text("State"),
             subnet_ids=row.need_texts("SubnetIds"),
-            carries_ipv6=_enabled(row, "Ipv6Support"),
+            carries_ipv6=_is_option_enabled(row, "Ipv6Support"),
             appliance_mode=options.text("ApplianceModeSupport") == "enable",
-            references_groups=_enabled(row, _REFERENCING),
+            references_groups=_is_option_enabled(row, _REFERENCING),
         )
 
     @property
@@ -135,7 +140,7 @@ class TransitRoute:
 
     @classmethod
     def read(cls, row: Row, cidr: Cidr) -> TransitRoute:
-        """The route of a SearchTransitGatewayRoutes row for one of its prefixes."""
+        """Parse a row of SearchTransitGatewayRoutes as the route for one of its prefixes."""
         hops = row.rows("TransitGatewayAttachments")
         return cls(
             cidr=cidr,
@@ -153,12 +158,12 @@ TransitTable = PrefixMap[TransitRoute]
 
 
 def read_table(rows: Iterable[Row], lists: PrefixLists) -> TransitTable:
-    """The routes of one transit gateway route table."""
+    """Parse the routes of one transit gateway route table; `lists` has the prefix lists that were read."""
     return PrefixMap((cidr, TransitRoute.read(row, cidr)) for row in rows for cidr in _destinations(row, lists))
 
 
 def missing_lists(rows: Iterable[Row], lists: PrefixLists) -> tuple[str, ...]:
-    """The prefix lists that these routes need, and that were not read."""
+    """Return the ids of the prefix lists that these routes need and that were not read."""
     return tuple(list_id for list_id in map(_destination_list, rows) if list_id and list_id not in lists)
 
 
@@ -170,16 +175,20 @@ def _destinations(row: Row, lists: PrefixLists) -> tuple[Cidr, ...]:
 
 
 def _destination_list(row: Row) -> str:
-    """The prefix list of a route that names no prefix. AWS does not say whether it lists each entry instead."""
+    """Return the route's prefix list, or "" if the route names a prefix itself.
+
+    AWS does not document whether it returns a route for the list or one for each entry.
+    """
     if row.text("DestinationCidrBlock"):
         return ""
     return row.text("PrefixListId")
 
 
 def choose_route(table: TransitTable, address: Address) -> TransitRoute | None:
-    """The route for an address: the longest prefix, then static, prefix list, and the preferred type of attachment.
+    """Return the route for an address, or None if no route matches.
 
-    A blackhole route takes part in the choice like any other.
+    The longest prefix wins; then a static route, a prefix list route, and the preferred type of attachment. A blackhole
+    route takes part in the choice like any other.
     """
     matches = [
         (cidr.bits, -_rank(route), route) for cidr, route in table.matches(address) if route.state in _USED_STATES
@@ -192,7 +201,13 @@ def choose_route(table: TransitTable, address: Address) -> TransitRoute | None:
 def references_across(
     gateway: TransitGateway | None, near: VpcAttachment, far: VpcAttachment, zones: Sequence[str]
 ) -> GroupReferences:
-    """Ingress rules can name groups if the gateway and both attachments allow it; egress rules cannot."""
+    """Return whether security group references work between two VPC attachments.
+
+    Ingress rules can name groups if the gateway and both attachments allow it; egress rules never can.
+
+    Args:
+        zones: The Availability Zone ids of the sender and the destination.
+    """
     broken_at = near.gateway_id
     gateway_option = gateway.references_groups if gateway else None
     options = (gateway_option, near.references_groups, far.references_groups)
@@ -214,7 +229,7 @@ _USED_STATES = frozenset({"", "active", "blackhole"})
 
 
 def _rank(route: TransitRoute) -> int:
-    """The place of a route among those with equal prefixes; the lowest wins."""
+    """Return a route's priority among those with equal prefixes; the lowest wins."""
     if route.kind != "propagated":
         return 1 if route.prefix_list else 0
     first_propagated = 2
@@ -228,7 +243,7 @@ def _rank(route: TransitRoute) -> int:
 _REFERENCING = "SecurityGroupReferencingSupport"
 
 
-def _enabled(row: Row, option: str) -> bool | None:
+def _is_option_enabled(row: Row, option: str) -> bool | None:
     options = row.row("Options")
     if options.has(option):
         return options.text(option) == "enable"

@@ -1,8 +1,12 @@
-"""Follow a packet through transit gateways: in by an attachment, through route tables, out to a VPC or a site.
+"""Follows a packet through transit gateways: in by an attachment, through route tables, and out again.
 
-Each step uses the route table of the attachment through which the packet came in. If there is no usable route, the
-path continues as if there were one to the wanted VPC, so that the rest is checked too. A site is a network outside
-AWS. Source: transit gateway guide, "How transit gateways work".
+`vpc_path.py` calls one of the `enter_from_*` functions. They append hops and findings to `path`, and return the subnets
+of the VPC in which the packet may come out. A "site" is an on-premises network; `near` and `far` are the VPC
+attachments by which the packet enters and leaves.
+
+Each step uses the route table of the attachment through which the packet came in. If there is no usable route, the path
+continues as if there were one to the destination's VPC, so that the rest is checked too. Source: transit gateway guide,
+"How transit gateways work".
 """
 
 from __future__ import annotations
@@ -43,49 +47,57 @@ class _Entrance(NamedTuple):
 
 
 def from_subnet(path: PacketPath, subnet: Subnet, route: Route) -> tuple[Subnet, ...]:
-    """The subnets in which a packet from this subnet may come out; empty if it reaches no VPC.
+    """Follow a packet from a subnet; return the subnets in which it may come out, if it reaches a VPC.
 
-    EC2 marks a route as blackhole when its VPC is detached, so an attachment that is missing otherwise is hidden.
+    EC2 marks a route as blackhole when its VPC is detached. So if the route is active and the attachment is missing,
+    another account hides it.
     """
     gateway_id = route.target
     near = path.snapshot.vpc_attachment(gateway_id, subnet.vpc_id)
     if near is None:
         path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
         if route.state != "blackhole" and path.snapshot.vpc_attachments is not None:
-            path.add_findings(_hidden_attachment(path, subnet.vpc_id))
+            path.add_findings(_hidden_attachment_finding(path, subnet.vpc_id))
         else:
-            path.add_findings(_not_attached(path, subnet.vpc_id, gateway_id))
+            path.add_findings(_missing_attachment_finding(path, subnet.vpc_id, gateway_id))
         return ()
-    zone_finding = _cross_into(path, near, subnet)
+    zone_finding = _enter_attachment_subnet(path, near, subnet)
     path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
     path.add_findings(*check_attachment(near, path.family, path.direction), zone_finding)
-    return _follow(path, gateway_id, near.id, _Entrance(near, subnet.zone))
+    return _follow_route_tables(path, gateway_id, near.id, _Entrance(near, subnet.zone))
 
 
 def from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...]:
-    """The subnets in which a packet from a site may come out; empty if it reaches no VPC."""
+    """Follow a packet from a site; return the subnets in which it may come out, if it reaches a VPC."""
     path.add_hop(HopKind.TRANSIT_GATEWAY, gateway.gateway_id, via=True)
-    return _follow(path, gateway.gateway_id, gateway.attachments[0].id, _Entrance())
+    return _follow_route_tables(path, gateway.gateway_id, gateway.attachments[0].id, _Entrance())
 
 
 def from_hidden_place(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Subnet, ...]:
-    """The same for a packet from a hidden VPC or gateway, to which the reply passes these gateways."""
-    place = path.flow.source.vpc_id
+    """Follow a packet from a VPC or gateway that is not visible; return the subnets where it may come out.
+
+    Args:
+        gateway_ids: The transit gateways that the reply passes, in that order.
+    """
+    hidden_id = path.flow.source.vpc_id
     for attachment in (path.snapshot.attachments or {}).values():
-        if attachment.resource_id == place and attachment.gateway_id in gateway_ids and not attachment.is_removed:
-            path.via.update({place} & set(gateway_ids))
+        if attachment.resource_id == hidden_id and attachment.gateway_id in gateway_ids and not attachment.is_removed:
+            path.via.update({hidden_id} & set(gateway_ids))
             path.add_hop(HopKind.TRANSIT_GATEWAY, attachment.gateway_id, via=True)
-            path.add_findings(of_other_account("VPC", place, path.direction))
-            near = path.snapshot.vpc_attachment(attachment.gateway_id, place)
-            return _follow(path, attachment.gateway_id, attachment.id, _Entrance(near))
+            path.add_findings(of_other_account("VPC", hidden_id, path.direction))
+            near = path.snapshot.vpc_attachment(attachment.gateway_id, hidden_id)
+            return _follow_route_tables(path, attachment.gateway_id, attachment.id, _Entrance(near))
     for gateway_id in reversed(gateway_ids):
         path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
-        path.add_findings(of_other_account("VPC", place, path.direction))
+        path.add_findings(of_other_account("VPC", hidden_id, path.direction))
     return _continue_anyway(path, gateway_ids[0], _Entrance())
 
 
-def _cross_into(path: PacketPath, near: VpcAttachment, subnet: Subnet) -> NetFinding | None:
-    """A packet enters only in its own zone, through the inbound ACL rules of the attachment's subnet there."""
+def _enter_attachment_subnet(path: PacketPath, near: VpcAttachment, subnet: Subnet) -> NetFinding | None:
+    """Add the inbound ACL of the attachment's subnet in the sender's zone; return a finding if there is none.
+
+    A packet can enter a transit gateway only in its own zone.
+    """
     subnets = path.snapshot.subnets
     subnets_in_zone = [
         subnets[subnet_id]
@@ -101,29 +113,34 @@ def _cross_into(path: PacketPath, near: VpcAttachment, subnet: Subnet) -> NetFin
     return not_in_zone(near, subnet.id, subnet.zone, path.direction)
 
 
-def _follow(path: PacketPath, gateway_id: str, attachment_id: str, entrance: _Entrance) -> tuple[Subnet, ...]:
+def _follow_route_tables(
+    path: PacketPath, gateway_id: str, attachment_id: str, entrance: _Entrance
+) -> tuple[Subnet, ...]:
     """Follow route tables until a route leaves the transit gateways."""
-    route = _look_up(path, gateway_id, attachment_id)
+    route = _look_up_route(path, gateway_id, attachment_id)
     if route is None:
         return _continue_anyway(path, gateway_id, entrance)
     next_attachment, kind, resource_id = route.attachments[0]
     if kind == "vpc":
-        return _into_vpc(path, gateway_id, route, entrance)
+        return _follow_route_into_vpc(path, gateway_id, route, entrance)
     if kind in SITE_KINDS and not path.destination.vpc_id:
-        _to_site(path, gateway_id, route)
+        _follow_route_to_site(path, gateway_id, route)
         return ()
     if kind in PEERINGS and resource_id not in path.via:
         path.add_hop(HopKind.TRANSIT_GATEWAY, resource_id, via=True)
-        return _follow(path, resource_id, next_attachment, entrance)
-    path.add_findings(_leads_elsewhere(path, gateway_id, route))
+        return _follow_route_tables(path, resource_id, next_attachment, entrance)
+    path.add_findings(_misrouted_finding(path, gateway_id, route))
     return _continue_anyway(path, gateway_id, entrance)
 
 
-def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRoute | None:
-    """The route that forwards the packet, or None if none is known."""
+def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRoute | None:
+    """Add the attachment's route table to the path; return the route that forwards the packet.
+
+    If there is no usable route, add findings that say why and return None.
+    """
     attachment = (path.snapshot.attachments or {}).get((gateway_id, attachment_id))
     if attachment is None:
-        path.add_findings(_unread_attachment(path, gateway_id, attachment_id))
+        path.add_findings(_unread_attachment_finding(path, gateway_id, attachment_id))
         return None
     path.add_findings(*check_state(attachment, path.direction))
     if attachment.table_unread:
@@ -152,7 +169,7 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     elif route is None:
         path.add_findings(*_why_no_route(path, gateway_id, attachment.table_id))
     elif route.state == "blackhole":
-        path.add_findings(*_into_blackhole(path, gateway_id, attachment.table_id, route))
+        path.add_findings(*_blackhole_findings(path, gateway_id, attachment.table_id, route))
     elif not route.attachments:
         path.add_findings(not_read("TgwRoutes", f"the target of route {route.cidr}", path.direction))
     else:
@@ -160,8 +177,11 @@ def _look_up(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRo
     return None
 
 
-def _into_blackhole(path: PacketPath, gateway_id: str, table_id: str, route: TransitRoute) -> Iterator[NetFinding]:
-    """The narrower route to a site may be missing because its link is down or does not propagate."""
+def _blackhole_findings(path: PacketPath, gateway_id: str, table_id: str, route: TransitRoute) -> Iterator[NetFinding]:
+    """Yield the finding about a blackhole route, after any reasons why a narrower route to a site is missing.
+
+    The site's link may be down, or may not propagate its routes.
+    """
     narrower_routes = new_routes(path, gateway_id, table_id)
     if not narrower_routes and not path.destination.vpc_id:
         findings = _why_no_route(path, gateway_id, table_id)
@@ -170,7 +190,7 @@ def _into_blackhole(path: PacketPath, gateway_id: str, table_id: str, route: Tra
 
 
 def _table_to_associate(path: PacketPath, gateway_id: str) -> str:
-    """A table that other attachments use, if possible one with a route to the destination; "" if there is none."""
+    """Return a table that other attachments use, preferably one with a route to the destination, or ""."""
     attachments = (path.snapshot.attachments or {}).values()
     table_ids = [other.table_id for other in attachments if other.gateway_id == gateway_id and other.table_id]
     for table_id in table_ids:
@@ -181,18 +201,21 @@ def _table_to_associate(path: PacketPath, gateway_id: str) -> str:
     return next(iter(table_ids), "")
 
 
-def _into_vpc(path: PacketPath, gateway_id: str, route: TransitRoute, entrance: _Entrance) -> tuple[Subnet, ...]:
+def _follow_route_into_vpc(
+    path: PacketPath, gateway_id: str, route: TransitRoute, entrance: _Entrance
+) -> tuple[Subnet, ...]:
+    """Follow a route into the destination's VPC or an inspection VPC; report a route to any other VPC."""
     _, _, vpc_id = route.attachments[0]
     far = path.snapshot.vpc_attachment(gateway_id, vpc_id)
     if far is None:
-        path.add_findings(_hidden_attachment(path, vpc_id))
+        path.add_findings(_hidden_attachment_finding(path, vpc_id))
         return ()
     is_unseen = not any(subnet_id in path.snapshot.subnets for subnet_id in far.subnet_ids)
     if vpc_id != path.destination.vpc_id and is_unseen:  # it may lead on, as an inspection VPC does
         path.add_findings(of_other_account("VPC", vpc_id, path.direction))
         return _continue_anyway(path, gateway_id, entrance)
     if vpc_id != path.destination.vpc_id and not _leads_to_appliance(path, far):
-        path.add_findings(_leads_elsewhere(path, gateway_id, route))
+        path.add_findings(_misrouted_finding(path, gateway_id, route))
         return _continue_anyway(path, gateway_id, entrance)
     if vpc_id != path.destination.vpc_id:
         path.inspections.append(far)
@@ -208,7 +231,10 @@ def _continue_anyway(path: PacketPath, gateway_id: str, entrance: _Entrance) -> 
 
 
 def _come_out(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> tuple[Subnet, ...]:
-    """A packet comes out in its own zone if the attachment has a subnet there, else (or in appliance mode) in any."""
+    """Check the attachment by which the packet leaves, and return the subnets in which it may come out.
+
+    It stays in its own zone if the attachment has a subnet there. Otherwise, or in appliance mode, it may use any zone.
+    """
     path.add_findings(*check_attachment(far, path.family, path.direction))
     subnets = path.snapshot.subnets
     exit_subnets = tuple(subnets[subnet_id] for subnet_id in far.subnet_ids if subnet_id in subnets)
@@ -226,11 +252,11 @@ def _come_out(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> tupl
     return exit_subnets
 
 
-def _to_site(path: PacketPath, gateway_id: str, route: TransitRoute) -> None:
+def _follow_route_to_site(path: PacketPath, gateway_id: str, route: TransitRoute) -> None:
     """Leave AWS through the attachments of the route, which share the load."""
     attachments_by_key = path.snapshot.attachments or {}
     keys = [(gateway_id, attachment_id) for attachment_id, _, _ in route.attachments]
-    path.add_findings(*(_unread_attachment(path, *key) for key in keys if key not in attachments_by_key))
+    path.add_findings(*(_unread_attachment_finding(path, *key) for key in keys if key not in attachments_by_key))
     attachments = tuple(attachments_by_key[key] for key in keys if key in attachments_by_key)
     for attachment in attachments:
         path.add_findings(*check_state(attachment, path.direction))
@@ -240,25 +266,25 @@ def _to_site(path: PacketPath, gateway_id: str, route: TransitRoute) -> None:
 
 
 def _leads_to_appliance(path: PacketPath, far: VpcAttachment) -> bool:
-    """Whether the attachment's subnets send the packet to an appliance, as in an inspection VPC."""
+    """Return whether the attachment's subnets send the packet to an appliance, as in an inspection VPC."""
     subnets = path.snapshot.subnets
     tables = [path.snapshot.table_of(subnets[subnet_id]) for subnet_id in far.subnet_ids if subnet_id in subnets]
     choices = [choose_vpc_route(table, path.destination.address) for table in tables if table]
     routes = [choice.route for choice in choices if choice is not None]
-    return any(_passes_on(path, route) for route in routes)
+    return any(_is_forwarding_device(path, route) for route in routes)
 
 
-def _passes_on(path: PacketPath, route: Route) -> bool:
+def _is_forwarding_device(path: PacketPath, route: Route) -> bool:
     if route.kind is TargetKind.NAT:
         return path.direction is Direction.FORWARD and not path.avoids(route)
     return route.kind in _MIDDLEBOXES
 
 
 def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[NetFinding]:
-    """What is missing if a table has no route: an attachment, a propagation, a static route, or a link."""
+    """Yield findings on why a table has no route: a missing attachment, propagation, static route or link."""
     destination = path.destination
     if destination.vpc_id:
-        yield _no_route_to_vpc(path, gateway_id, table_id)
+        yield _no_route_to_vpc_finding(path, gateway_id, table_id)
         return
     links_by_site = site_links(path, gateway_id)
     working_sites = [site for site, links in links_by_site.items() if links.usable]
@@ -271,8 +297,11 @@ def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[
     yield no_route(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
 
 
-def _no_route_to_vpc(path: PacketPath, gateway_id: str, table_id: str) -> NetFinding:
-    """A VPC of a peered gateway needs a static route; VPCs of this gateway can propagate theirs."""
+def _no_route_to_vpc_finding(path: PacketPath, gateway_id: str, table_id: str) -> NetFinding:
+    """Return the finding on why a table has no route to the destination's VPC.
+
+    A VPC of a peered gateway needs a static route; a VPC of this gateway can propagate its own.
+    """
     destination = path.destination
     far = path.snapshot.vpc_attachment(gateway_id, destination.vpc_id)
     if far is not None:
@@ -283,31 +312,34 @@ def _no_route_to_vpc(path: PacketPath, gateway_id: str, table_id: str) -> NetFin
     if peering is not None:
         static_routes = new_routes(path, gateway_id, table_id)
         return needs_static(table_id, destination.address, peering, static_routes, path.direction)
-    return _not_attached(path, destination.vpc_id, gateway_id)
+    return _missing_attachment_finding(path, destination.vpc_id, gateway_id)
 
 
 def _propagates(path: PacketPath, table_id: str, attachment_id: str) -> bool:
-    """Whether the attachment propagates to the table, or this is unknown; an unlisted table gets no routes."""
+    """Return False only if the attachment is known not to propagate to the table.
+
+    A table that the snapshot's propagations do not list has none.
+    """
     if path.snapshot.propagations is None:
         return True
     propagating = path.snapshot.propagations.get(table_id, frozenset())
     return propagating is None or attachment_id in propagating
 
 
-def _hidden_attachment(path: PacketPath, vpc_id: str) -> NetFinding:
+def _hidden_attachment_finding(path: PacketPath, vpc_id: str) -> NetFinding:
     return of_other_account("the transit gateway attachment of", vpc_id, path.direction)
 
 
-def _not_attached(path: PacketPath, vpc_id: str, gateway_id: str) -> NetFinding:
+def _missing_attachment_finding(path: PacketPath, vpc_id: str, gateway_id: str) -> NetFinding:
     if path.snapshot.vpc_attachments is None or path.snapshot.lacks("TransitGatewayVpcAttachments"):
         return not_read("TransitGatewayVpcAttachments", f"the attachment of {vpc_id} to {gateway_id}", path.direction)
     if path.snapshot.is_shared(vpc_id) or vpc_id not in path.snapshot.vpcs:
-        return _hidden_attachment(path, vpc_id)
+        return _hidden_attachment_finding(path, vpc_id)
     return not_attached(vpc_id, gateway_id, _subnets_to_attach(path, vpc_id), path.direction)
 
 
 def _subnets_to_attach(path: PacketPath, vpc_id: str) -> list[str]:
-    """A subnet in each zone of the VPC, if possible one of the client or of the cluster."""
+    """Return one subnet in each zone of the VPC, preferably one of the client or of the cluster."""
     prefixes = (*path.flow.source.prefixes, *path.destination.prefixes)
     subnet_ids_by_zone: dict[str, str] = {}
     for subnet in path.snapshot.subnets.values():
@@ -317,13 +349,13 @@ def _subnets_to_attach(path: PacketPath, vpc_id: str) -> list[str]:
     return sorted(subnet_ids_by_zone.values())
 
 
-def _unread_attachment(path: PacketPath, gateway_id: str, attachment_id: str) -> NetFinding:
+def _unread_attachment_finding(path: PacketPath, gateway_id: str, attachment_id: str) -> NetFinding:
     if path.snapshot.attachments is None:
         return not_read("TransitGatewayAttachments", f"attachment {attachment_id}", path.direction)
     return of_other_account(f"attachment {attachment_id} at", gateway_id, path.direction)
 
 
-def _leads_elsewhere(path: PacketPath, gateway_id: str, route: TransitRoute) -> NetFinding:
+def _misrouted_finding(path: PacketPath, gateway_id: str, route: TransitRoute) -> NetFinding:
     destination = path.destination
     table_id = path.steps[-1].id
     narrower_routes = new_routes(path, gateway_id, table_id) if destination.vpc_id else []

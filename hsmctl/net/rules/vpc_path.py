@@ -1,7 +1,11 @@
-"""Follow a packet through VPCs: out of a subnet, along the route that its table chooses, into the destination.
+"""Follows a packet through VPCs: out of a subnet, along the chosen routes, into the destination's subnet.
 
-There is one function for each type of route target. The findings are in `route_findings`. Gateways between VPCs and
-on-premises networks have their own modules: `peering`, `transit_path`, `on_premises`.
+`explain.py` calls the public functions for the request and the reply between a client and an HSM. They walk through a
+network snapshot and return a `PacketPath`: the hops with their findings. After a problem the walk continues to the
+destination, so that all problems are found.
+
+`_FOLLOW` has one function for each type of route target. The findings are built in `route_findings`. Connections to
+other VPCs and to on-premises networks ("sites") have their own modules: `peering`, `transit_path`, `on_premises`.
 """
 
 from __future__ import annotations
@@ -42,7 +46,7 @@ from hsmctl.net.rules.transit_path import from_hidden_place, from_site, from_sub
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
     """Return the path of a packet that starts in a subnet."""
     path = PacketPath(snapshot, flow)
-    _leave(path, flow.source.subnet)
+    _leave_subnet(path, flow.source.subnet)
     return path
 
 
@@ -57,11 +61,11 @@ def follow_reply(forward: PacketPath) -> PacketPath:
         gateway = path.destination
         path.add_hop(HopKind.APPLIANCE, gateway.name, via=True)
         path.redirect(sender)
-        _leave(path, gateway.subnet)
+        _leave_subnet(path, gateway.subnet)
     return path
 
 
-def _leave(path: PacketPath, start: Subnet | None) -> None:
+def _leave_subnet(path: PacketPath, start: Subnet | None) -> None:
     """Send the packet out of a subnet; within one subnet, routes and ACLs do not apply."""
     end = path.destination.subnet
     if start is not None and not (end is not None and start.id == end.id):
@@ -72,11 +76,11 @@ def _leave(path: PacketPath, start: Subnet | None) -> None:
 def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
     """Follow a packet from an on-premises network through the gateway that the reply uses, else the best one."""
     if reply.site_gateway:
-        return _through_gateway(snapshot, flow, reply.site_gateway)
+        return _follow_site_gateway(snapshot, flow, reply.site_gateway)
     gateways = site_gateways(snapshot, flow.destination.vpc_id)
     if not gateways:
-        return _no_way_in(snapshot, flow, reply)
-    paths = [_through_gateway(snapshot, flow, gateway) for gateway in gateways]
+        return _path_without_gateway(snapshot, flow, reply)
+    paths = [_follow_site_gateway(snapshot, flow, gateway) for gateway in gateways]
     return min(paths, key=lambda path: verdict_of(path.findings).rank)
 
 
@@ -86,45 +90,45 @@ def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPa
     path.limit_references(reply.references)
     gateway_ids = [step.id for step in reply.steps if step.kind is HopKind.TRANSIT_GATEWAY]
     if gateway_ids:
-        _come_out(path, from_hidden_place(path, gateway_ids))
+        _continue_after_transit_gateway(path, from_hidden_place(path, gateway_ids))
         return path
     for step in reversed(reply.steps):
         if step.kind is HopKind.PEERING:
             path.add_hop(step.kind, step.id, via=True)
             path.add_findings(of_other_account("VPC", flow.source.vpc_id, path.direction))
-    _arrive(path)
+    _enter_destination_subnet(path)
     return path
 
 
-def _no_way_in(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """Report that no gateway leads into this VPC; the findings about the reply say why."""
+def _path_without_gateway(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
+    """Return the path of a request for which no gateway leads into the VPC; the reply's findings say why."""
     path = PacketPath(snapshot, flow)
     path.add_hop(HopKind.VPN_GATEWAY, flow.destination.vpc_id)
     path.add_findings(*(finding for finding in reply.findings if finding.direction is Direction.BOTH))
-    _arrive(path)
+    _enter_destination_subnet(path)
     return path
 
 
-def _through_gateway(snapshot: Snapshot, flow: PacketFlow, gateway: SiteGateway) -> PacketPath:
+def _follow_site_gateway(snapshot: Snapshot, flow: PacketFlow, gateway: SiteGateway) -> PacketPath:
     path = PacketPath(snapshot, flow)
     path.follow_links(gateway)
     if gateway.attachments:
-        _come_out(path, from_site(path, gateway))
+        _continue_after_transit_gateway(path, from_site(path, gateway))
     else:
         path.add_hop(HopKind.VPN_GATEWAY, gateway.gateway_id, via=True)
-        _come_in(path, gateway.gateway_id)
+        _enter_from_vpn_gateway(path, gateway.gateway_id)
     return path
 
 
-def _come_in(path: PacketPath, gateway_id: str) -> None:
+def _enter_from_vpn_gateway(path: PacketPath, gateway_id: str) -> None:
     """Enter the VPC, through an appliance if the gateway has a route table (VPC guide, "Gateway route tables")."""
     gateway_table = path.snapshot.tables.get(gateway_id)
     if gateway_table is None:
-        _arrive(path)
+        _enter_destination_subnet(path)
         return
     choice = choose_route(gateway_table, path.destination.address)
     if choice is None or choice.route.kind is TargetKind.LOCAL or path.destination.subnet is None:
-        _arrive(path)
+        _enter_destination_subnet(path)
         return
     path.add_hop(HopKind.ROUTE_TABLE, gateway_table.id, choice.route.target)
     path.add_findings(*check_route_state(path, gateway_table, choice))
@@ -136,13 +140,13 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
     table = path.snapshot.table_of(subnet)
     if subnet.id in path.left_subnets:
         path.add_findings(routing_loop(subnet.id, path.destination, path.direction))
-        _arrive(path)
+        _enter_destination_subnet(path)
         return
     path.left_subnets.add(subnet.id)
     if table is None:
         path.add_hop(HopKind.ROUTE_TABLE, "route table")
         path.add_findings(not_read("RouteTables", f"the route table of {subnet.id}", path.direction))
-        _arrive(path)
+        _enter_destination_subnet(path)
         return
     choice = choose_route(table, path.destination.address)
     leads_to = choice.route.target if choice else ""
@@ -153,7 +157,7 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
         uncertainties.append(ambiguous_prefix_lists(table, choice.cidr, (choice.route, choice.rival), path.direction))
     if uncertainties or choice is None:
         path.add_findings(*(uncertainties or missing_route(path, table, subnet)))
-        _arrive(path)
+        _enter_destination_subnet(path)
         return
     path.add_findings(*check_route_state(path, table, choice))
     _FOLLOW[choice.route.kind](path, subnet, choice.route)
@@ -161,7 +165,7 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
         table_step.findings.extend(shadowed(table, choice, path.direction))
 
 
-def _arrive(path: PacketPath) -> None:
+def _enter_destination_subnet(path: PacketPath) -> None:
     """Enter the destination's subnet, even if the packet would not get this far."""
     if path.destination.subnet is not None:
         path.cross_border((path.destination.subnet,), egress=False)
@@ -169,7 +173,7 @@ def _arrive(path: PacketPath) -> None:
         path.add_findings(of_other_account("VPC", path.destination.vpc_id, path.direction))
 
 
-def _come_out(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
+def _continue_after_transit_gateway(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
     """Come out of a transit gateway in one of these subnets, whose route tables forward the packet.
 
     In the destination's own subnet no ACL is checked (transit gateway guide, "How network ACLs work").
@@ -183,7 +187,7 @@ def _come_out(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
     if path.destination.subnet not in subnets:
         if subnets:
             path.cross_border(subnets, egress=True)
-        _arrive(path)
+        _enter_destination_subnet(path)
 
 
 def _is_local(path: PacketPath, subnet: Subnet) -> bool:
@@ -201,10 +205,10 @@ def _deliver_locally(path: PacketPath, subnet: Subnet, _route: Route) -> None:
     if path.destination.vpc_id != subnet.vpc_id:
         cidr = path.snapshot.vpc_cidr_at(subnet.vpc_id, path.destination.address)
         path.add_findings(local_route_captures(subnet.vpc_id, cidr, path.destination, path.direction))
-    _arrive(path)
+    _enter_destination_subnet(path)
 
 
-def _over_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
+def _follow_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_hop(HopKind.PEERING, route.target, via=True)
     peering = (path.snapshot.peerings or {}).get(route.target)
     if path.snapshot.peerings is None:
@@ -222,14 +226,14 @@ def _over_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
         path.add_findings(of_other_account("peering", route.target, path.direction))
     else:
         path.add_findings(*vanished_peering(path, subnet.vpc_id, route.target))
-    _arrive(path)
+    _enter_destination_subnet(path)
 
 
-def _over_transit_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    _come_out(path, from_subnet(path, subnet, route))
+def _follow_transit_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
+    _continue_after_transit_gateway(path, from_subnet(path, subnet, route))
 
 
-def _over_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
+def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_hop(HopKind.VPN_GATEWAY, route.target, via=True)
     gateway = (path.snapshot.vpn_gateways or {}).get(route.target)
     if path.snapshot.vpn_gateways is None:
@@ -237,19 +241,19 @@ def _over_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     elif gateway is None and route.state != "blackhole":
         # EC2 marks a route as blackhole when its gateway is detached, so this one exists and is hidden.
         path.add_findings(of_other_account("virtual private gateway", route.target, path.direction))
-        _arrive(path)
+        _enter_destination_subnet(path)
         return
     elif gateway is None or gateway.vpc_id != subnet.vpc_id:
         path.add_findings(vgw_not_attached(route.target, subnet.vpc_id, path.direction))
     if path.destination.vpc_id:
         path.add_findings(rerouted(path, subnet, vgw_not_a_transit(route.target, path.destination, path.direction)))
-        _arrive(path)
+        _enter_destination_subnet(path)
     else:
         path.add_findings(*_check_encryption(path, subnet.vpc_id, "VirtualPrivateGateway"))
         path.follow_links(SiteGateway(route.target))
 
 
-def _through_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
+def _follow_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     """Follow a packet to an appliance, which decides itself where it sends it, and through which interface."""
     interface = path.snapshot.interface_named(route.target)
     appliance_id = interface.id if interface else route.target
@@ -257,10 +261,10 @@ def _through_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     if interface is not None and interface.source_dest_check:
         path.add_findings(source_dest_check(interface.id, path.direction))
     _pass_unknown_device(path, route)
-    _arrive(path)
+    _enter_destination_subnet(path)
 
 
-def _through_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
+def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """Follow a packet through a firewall: it goes on, unchanged, from the subnet of the endpoint."""
     endpoint = path.snapshot.firewall_endpoints.get(route.target)
     endpoint_subnet = path.snapshot.subnets.get(endpoint.subnet_id) if endpoint else None
@@ -269,17 +273,17 @@ def _through_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_hop(HopKind.APPLIANCE, route.target, via=True)
     _pass_unknown_device(path, route)
     if endpoint_subnet is None:
-        path.add_findings(_unread_device(path, "VpcEndpoints", subnet, route))
-        _arrive(path)
+        path.add_findings(_unread_device_finding(path, "VpcEndpoints", subnet, route))
+        _enter_destination_subnet(path)
     else:
-        _leave(path, endpoint_subnet)
+        _leave_subnet(path, endpoint_subnet)
 
 
-def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
+def _follow_nat_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """Follow a packet through a NAT gateway, which sends IPv4 from its own address and subnet, and no replies."""
     gateway = path.snapshot.nat_gateways.get(route.target)
     if path.direction is Direction.RETURN or path.family == 6 or path.avoids(route):
-        _to_unsuitable_target(path, subnet, route)
+        _report_unsuitable_target(path, subnet, route)
         return
     gateway_subnet = path.snapshot.subnets.get(gateway.subnet_id) if gateway else None
     path.limit_references(
@@ -288,9 +292,9 @@ def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
     if gateway is None or gateway_subnet is None or not gateway.addresses:
         path.add_hop(HopKind.APPLIANCE, route.target, via=True)
         if gateway is not None and gateway.is_regional:
-            path.add_findings(_behind_regional_nat(path, gateway))
+            path.add_findings(_regional_nat_finding(path, gateway))
         else:
-            path.add_findings(_unread_device(path, "NatGateways", subnet, route))
+            path.add_findings(_unread_device_finding(path, "NatGateways", subnet, route))
         path.has_unknown_source = True
         return
     if gateway.public and path.public_nat_step is None:
@@ -299,10 +303,10 @@ def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_hop(HopKind.APPLIANCE, gateway.id, via=True)
     path.add_findings(source_rewritten(gateway, path.flow.source))
     path.replace_sender(gateway.sender(path.choose(gateway.addresses), gateway_subnet))
-    _leave(path, gateway_subnet)
+    _leave_subnet(path, gateway_subnet)
 
 
-def _behind_regional_nat(path: PacketPath, gateway: NatGateway) -> NetFinding:
+def _regional_nat_finding(path: PacketPath, gateway: NatGateway) -> NetFinding:
     """Return why the path is unknown behind a regional gateway that is no dead end."""
     table = path.snapshot.tables.get(gateway.id)
     if table is None:
@@ -313,7 +317,7 @@ def _behind_regional_nat(path: PacketPath, gateway: NatGateway) -> NetFinding:
     return unknown_regional_source(gateway, private_target(table, path.destination.address))
 
 
-def _unread_device(path: PacketPath, section: str, subnet: Subnet, route: Route) -> NetFinding:
+def _unread_device_finding(path: PacketPath, section: str, subnet: Subnet, route: Route) -> NetFinding:
     """Report a NAT gateway or endpoint that was not read; in a shared VPC only the owner sees them."""
     if path.snapshot.is_shared(subnet.vpc_id):
         return of_other_account(route.kind, route.target, path.direction)
@@ -330,28 +334,28 @@ def _pass_unknown_device(path: PacketPath, route: Route) -> None:
         )
 
 
-def _over_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> None:
+def _follow_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     path.add_findings(core_network(route.target, path.direction))
-    _arrive(path)
+    _enter_destination_subnet(path)
 
 
-def _to_unsuitable_target(path: PacketPath, _subnet: Subnet, route: Route) -> None:
+def _report_unsuitable_target(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     table = next(table for table in path.snapshot.tables.values() if table.id == path.steps[-1].id)
     path.add_findings(*unsuitable_target(path, table, route))
-    _arrive(path)
+    _enter_destination_subnet(path)
 
 
 _FOLLOW: dict[TargetKind, Callable[[PacketPath, Subnet, Route], None]] = {
     TargetKind.LOCAL: _deliver_locally,
-    TargetKind.PEERING: _over_peering,
-    TargetKind.TRANSIT_GATEWAY: _over_transit_gateway,
-    TargetKind.VPN_GATEWAY: _over_vpn_gateway,
-    TargetKind.INTERFACE: _through_appliance,
-    TargetKind.NAT: _through_nat,
-    TargetKind.ENDPOINT: _through_firewall,
-    TargetKind.OTHER: _through_appliance,
-    TargetKind.CORE_NETWORK: _over_core_network,
-    TargetKind.INTERNET: _to_unsuitable_target,
+    TargetKind.PEERING: _follow_peering,
+    TargetKind.TRANSIT_GATEWAY: _follow_transit_gateway,
+    TargetKind.VPN_GATEWAY: _follow_vpn_gateway,
+    TargetKind.INTERFACE: _follow_appliance,
+    TargetKind.NAT: _follow_nat_gateway,
+    TargetKind.ENDPOINT: _follow_firewall,
+    TargetKind.OTHER: _follow_appliance,
+    TargetKind.CORE_NETWORK: _follow_core_network,
+    TargetKind.INTERNET: _report_unsuitable_target,
 }
 
 

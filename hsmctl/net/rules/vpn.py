@@ -1,7 +1,10 @@
-"""Site-to-Site VPN: whether a connection carries packets between this client and this HSM.
+"""Parses Site-to-Site VPN connections, and checks whether one carries packets between a client and an HSM.
 
-Sources: Site-to-Site VPN user guide, "Tunnel options", "Static and dynamic routing", "VPN tunnel telemetry"; EC2
-API `VgwTelemetry`.
+`on_premises_link.py` calls `check_vpn`, which yields a finding for each problem. `site` is the client's address in the
+on-premises network.
+
+Sources: Site-to-Site VPN user guide, "Tunnel options", "Static and dynamic routing", "VPN tunnel telemetry"; EC2 API
+`VgwTelemetry`.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ class Tunnel:
     """A tunnel of a connection, as AWS last reported it."""
 
     outside: str
+    """The tunnel's outside IP address, which identifies it."""
     status: str
     message: str
     accepted: int | None
@@ -29,17 +33,17 @@ class Tunnel:
 
     @classmethod
     def read(cls, row: Row) -> Tunnel:
-        """The tunnel of a `VgwTelemetry` row."""
+        """Parse one entry of a connection's `VgwTelemetry`."""
         return cls(
             outside=row.text("OutsideIpAddress"),
             status=row.need("Status").upper(),
             message=row.text("StatusMessage").upper(),
             accepted=row.number("AcceptedRouteCount"),
-            changed_at=_moment(row.text("LastStatusChange")),
+            changed_at=_parse_timestamp(row.text("LastStatusChange")),
         )
 
 
-def _moment(text: str) -> datetime | None:
+def _parse_timestamp(text: str) -> datetime | None:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
@@ -55,8 +59,9 @@ class Vpn:
     vgw_id: str
     state: str
     static: bool | None
-    """None if the snapshot does not say."""
+    """Whether the connection uses static routes instead of BGP; None if the snapshot does not say."""
     inside_family: int
+    """The IP version that the tunnels carry, 4 or 6."""
     site_selectors: tuple[Cidr, ...]
     """Prefixes on the customer's side that the tunnels accept; EC2 calls them local."""
     aws_selectors: tuple[Cidr, ...]
@@ -67,7 +72,7 @@ class Vpn:
 
     @classmethod
     def read(cls, row: Row) -> Vpn:
-        """The connection of a DescribeVpnConnections row; the collector adds `_region`."""
+        """Parse a row of DescribeVpnConnections, to which the collector has added `_region`."""
         options = row.row("Options")
         targets = ("VpnGatewayId", "TransitGatewayId", "CoreNetworkArn", "GatewayAssociationState")
         if row.text("State") == "available" and not any(map(row.has, targets)):
@@ -89,9 +94,13 @@ class Vpn:
 
 
 def check_vpn(vpn: Vpn, site: Address, hsm: Address, site_range: Cidr | None = None) -> Iterator[NetFinding]:
-    """All findings about this connection for packets between the on-premises address and the HSM."""
+    """Yield all findings about the connection for packets between the on-premises address and the HSM.
+
+    Args:
+        site_range: The prefix that a suggested static route should cover; by default only the address.
+    """
     if vpn.state not in ("", "available"):
-        yield _finding(vpn, FindingCode.VPN_STATE, f"{vpn.id} is {vpn.state}.")
+        yield _vpn_finding(vpn, FindingCode.VPN_STATE, f"{vpn.id} is {vpn.state}.")
         return
     yield from _check_family(vpn, site.family)
     yield from _check_tunnels(vpn)
@@ -101,38 +110,44 @@ def check_vpn(vpn: Vpn, site: Address, hsm: Address, site_range: Cidr | None = N
 
 
 def _check_family(vpn: Vpn, family: int) -> Iterator[NetFinding]:
-    """VPNs of a virtual private gateway carry no IPv6; those of a transit gateway carry one address family."""
+    """Check that the tunnels carry this IP version.
+
+    VPNs of a virtual private gateway carry no IPv6; those of a transit gateway carry one version.
+    """
     if family == vpn.inside_family and not (family == 6 and vpn.vgw_id):
         return
     if family == 6:
-        yield _finding(vpn, FindingCode.VPN_IPV6_UNSUPPORTED, f"the tunnels of {vpn.id} carry IPv4 only.")
+        yield _vpn_finding(vpn, FindingCode.VPN_IPV6_UNSUPPORTED, f"the tunnels of {vpn.id} carry IPv4 only.")
     else:
-        yield _finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, f"the tunnels of {vpn.id} carry IPv6 only.")
+        yield _vpn_finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, f"the tunnels of {vpn.id} carry IPv6 only.")
 
 
 def _check_tunnels(vpn: Vpn) -> Iterator[NetFinding]:
-    """At least one tunnel must be up; "IPSEC IS UP" on a tunnel that is down means that only BGP is missing."""
+    """Check that the tunnels are up. "IPSEC IS UP" on a tunnel that is down means that only BGP is down."""
     not_up = [tunnel for tunnel in vpn.tunnels if tunnel.status != "UP"]
     outside_addresses = [tunnel.outside for tunnel in not_up]
     if not not_up and vpn.tunnels:
         return
     if len(not_up) < len(vpn.tunnels):
         sentence = f"tunnel {outside_addresses[0]} of {vpn.id} is not up: the connection has no redundancy."
-        yield _finding(vpn, FindingCode.VPN_ONE_TUNNEL_DOWN, sentence, *outside_addresses)
+        yield _vpn_finding(vpn, FindingCode.VPN_ONE_TUNNEL_DOWN, sentence, *outside_addresses)
     elif not vpn.tunnels or any(tunnel.status != "DOWN" for tunnel in not_up):
         yield not_read("VpnConnections", f"the tunnel telemetry of {vpn.id}", Direction.BOTH)
     elif not vpn.static and any("IPSEC IS UP" in tunnel.message for tunnel in not_up):
         sentence = (
             f"IPsec of {vpn.id} is up and BGP is down on {', '.join(outside_addresses)}: no routes are exchanged."
         )
-        yield _finding(vpn, FindingCode.VPN_BGP_DOWN, sentence, *outside_addresses)
+        yield _vpn_finding(vpn, FindingCode.VPN_BGP_DOWN, sentence, *outside_addresses)
     else:
         sentence = f"every tunnel of {vpn.id} is down: {', '.join(outside_addresses)}."
-        yield _finding(vpn, FindingCode.VPN_TUNNELS_ALL_DOWN, sentence, *outside_addresses)
+        yield _vpn_finding(vpn, FindingCode.VPN_TUNNELS_ALL_DOWN, sentence, *outside_addresses)
 
 
 def _check_routes(vpn: Vpn, site: Address, site_range: Cidr) -> Iterator[NetFinding]:
-    """AWS needs a route to the customer's network: a static route of the connection (with a VGW), or one by BGP."""
+    """Check that AWS has a route to the on-premises address: one learned by BGP, or a static one.
+
+    The connection's static routes are checked only if it ends at a virtual private gateway.
+    """
     if vpn.static is None:
         yield not_read("VpnConnections", f"the routing option of {vpn.id}", Direction.RETURN)
     elif vpn.static:
@@ -152,18 +167,18 @@ def _check_routes(vpn: Vpn, site: Address, site_range: Cidr) -> Iterator[NetFind
     up_tunnels = [tunnel for tunnel in vpn.tunnels if tunnel.status == "UP"]
     if up_tunnels and all(tunnel.accepted == 0 for tunnel in up_tunnels):
         sentence = f"BGP of {vpn.id} is up, but the customer's side advertises no route."
-        yield _finding(vpn, FindingCode.VPN_NO_ACCEPTED_ROUTES, sentence, direction=Direction.RETURN)
+        yield _vpn_finding(vpn, FindingCode.VPN_NO_ACCEPTED_ROUTES, sentence, direction=Direction.RETURN)
 
 
 def _check_selectors(vpn: Vpn, selectors: tuple[Cidr, ...], address: Address) -> Iterator[NetFinding]:
-    """The tunnels accept only packets that match their traffic selectors (`LocalIpv4NetworkCidr` and so on)."""
+    """Check that the address matches the tunnels' traffic selectors (`LocalIpv4NetworkCidr` and so on)."""
     selectors_of_family = [cidr for cidr in selectors if cidr.family == address.family]
     if selectors_of_family and not any(cidr.holds(address) for cidr in selectors_of_family):
         sentence = f"the tunnels of {vpn.id} accept only {', '.join(map(str, selectors_of_family))}, not {address}."
-        yield _finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, sentence)
+        yield _vpn_finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, sentence)
 
 
-def _finding(
+def _vpn_finding(
     vpn: Vpn, code: FindingCode, sentence: str, *evidence: str, direction: Direction = Direction.BOTH
 ) -> NetFinding:
     return make_finding(
