@@ -1,4 +1,12 @@
-"""Plans `cluster up`: chooses the defaults from the context, and checks all it can before an HSM is bought."""
+"""Plans `cluster up`, which creates, restores or finishes a cluster so that applications can use it.
+
+`ClusterUp.plan` takes the command's options, fills in defaults from the context, and checks all it can before an HSM is
+bought. It returns a `Plan`, which is only data: `rules/up_steps.py` lists its steps, and `up_playbook.py` runs them.
+
+`Proofs` is a bundle of a plan's preconditions and warnings. The "anchor" is the customer CA's certificate, a "sink" is
+the place where a password is saved, and "peers" are the security groups and prefixes to allow in the cluster's security
+group. The "original" is the cluster whose backup is restored.
+"""
 
 from __future__ import annotations
 
@@ -78,22 +86,29 @@ class UpRequest:
     """The cluster's tag `Name`, or the id of one that exists."""
     hsms: int
     new: NewCluster
+    """The settings for creating the cluster, and the backup to restore, if any."""
     authority: Mapping[str, str] = field(default_factory=dict)
+    """The CA that the options select; the key `ca` is its kind. Empty if none was given."""
     identity: Mapping[str, str] = field(default_factory=dict)
+    """The root certificates for verifying the hardware or, under `skip`, the reason not to verify it."""
     sink: str = ""
+    """Where the first admin's password is saved; empty to use the context's setting."""
     second_admin: str = "admin2"
     second_sink: str = ""
     peers: tuple[str, ...] = ()
     csr_out: str = ""
+    """The file to write the CSR to for an offline CA; empty for other CAs."""
     switch_client: str = ""
+    """The reason for taking a client host that is configured for other HSMs; empty to refuse that."""
     allow_unreachable: str = ""
+    """The reason for continuing although the host cannot reach the HSMs; empty to refuse that."""
     waivers: Waivers = field(default_factory=dict)
 
     @property
     def digest(self) -> str:
-        """Return a digest that is the same for the same options.
+        """A hash of the options, which tells whether a repeated command asks for the same.
 
-        The journal keeps it, so the text that is hashed is a stored format: its names and their order stay. A new
+        The journal keeps it, so the text that is hashed is a stored format: its names and their order must stay. A new
         option is added to it only when it is given.
         """
         new = self.new
@@ -113,7 +128,7 @@ class UpRequest:
 
 
 class ClusterUp(Service):
-    """Plans the way from nothing, or from any unfinished cluster, to one that applications can use."""
+    """Plans the steps that turn no cluster, or an unfinished one, into one that applications can use."""
 
     def find(self, name: str) -> Cluster | None:
         """Return the cluster with this name or id, in the whole region; None if the name is free.
@@ -133,11 +148,11 @@ class ClusterUp(Service):
         return self.find(name)
 
     def plan(self, request: UpRequest) -> Plan:
-        """Return the steps that are left; none if the cluster is complete.
+        """Return the plan with the remaining steps; it has no steps if the cluster is complete.
 
-        Raises:
-            UsageError: the options or the context lack a CA, a crypto user or a place for a password.
-            Conflict: the cluster cannot be completed, or the context has no client host.
+        Raises UsageError if the options or the context lack a CA, a crypto user or a place for a password.
+
+        Raises Conflict if the cluster cannot be completed, or the context has no client host.
         """
         existing = self.find(request.name)
         self.use(CliActivation).host(existing or request.name)  # raises if there is none
@@ -146,7 +161,7 @@ class ClusterUp(Service):
             creation_proofs = Proofs()
             cluster = existing
         else:
-            new = self._new_cluster(request)
+            new = self._apply_creation_defaults(request)
             creation = self.use(Clusters).plan_create(new, request.waivers)
             warnings = tuple(warning for warning in creation.warnings if warning not in AFTER_RESTORE)
             creation_proofs = Proofs(creation.preconditions, warnings)
@@ -165,10 +180,16 @@ class ClusterUp(Service):
         creation_proofs: Proofs,
         inherited: NewSettings | None,
     ) -> Plan:
-        """Finish `plan` on a connection that has the `inherited` settings of a restored cluster."""
+        """Build the plan; `plan` calls this on a connection that already has the `inherited` settings.
+
+        Args:
+            cluster: The existing cluster, or a placeholder without an id if the plan creates it.
+            creation_proofs: The preconditions and warnings for creating the cluster; empty if it exists.
+            inherited: The settings that a restored cluster takes from its original, or None.
+        """
         hosts = self.use(UpHosts).choose(cluster, may_switch=bool(request.switch_client))
-        anchor = self._anchor(cluster, request, hosts)
-        target = self._target(cluster, request, new, hosts, anchor)
+        anchor = self._find_trust_anchor(cluster, request, hosts)
+        target = self._build_target(cluster, request, new, hosts, anchor)
         steps = up_steps(cluster, target)
         if steps[-1].action == UpAction.EXPORT_CSR:
             check_outputs((Path(request.csr_out), CSR_FILE))
@@ -220,40 +241,41 @@ class ClusterUp(Service):
         cluster = replace(cluster, tags=new.tags, hsm_type=new.hsm_type, vpc_id=vpc_id)
         if not new.backup:
             return cluster
-        if original := self._original(new.backup):
+        if original := self._find_listed_original(new.backup):
             cluster = replace(cluster, certificates=Certificates(cluster=original.certificates.cluster))
         return replace(cluster, source_backup_id=new.backup)
 
-    def _new_cluster(self, request: UpRequest) -> NewCluster:
+    def _apply_creation_defaults(self, request: UpRequest) -> NewCluster:
         """Fill in the options' defaults: a restored cluster has the backup's mode, and the original's subnets."""
         new = replace(request.new, tags={**request.new.tags, "Name": request.name})
         if not new.backup:
             return replace(new, mode=new.mode or "FIPS")
-        if not new.subnets and (original := self._original(new.backup)):
+        if not new.subnets and (original := self._find_listed_original(new.backup)):
             new = replace(new, subnets=tuple(original.subnets.values()))
         return replace(new, mode=new.mode or self.use(Clusters).backup(new.backup).mode or "FIPS")
 
-    def _original(self, backup: str) -> Cluster | None:
+    def _find_listed_original(self, backup: str) -> Cluster | None:
         """Return the cluster that a backup was taken of, if AWS still lists it here."""
         original_id = self.use(Clusters).backup(backup).cluster_id
         return next((cluster for cluster in self.account.described() if cluster.cluster_id == original_id), None)
 
-    def _target(
+    def _build_target(
         self, cluster: Cluster, request: UpRequest, new: NewCluster, hosts: ChosenHosts, anchor: str | None
     ) -> UpTarget:
+        """Describe what the cluster is to become, with every default resolved, as the input of `up_steps`."""
         ca_file = self.connection.context_of(cluster).customer_ca
         lacks_ca_file = ca_file is not None and not ca_file.exists()
         if ca_file is not None and lacks_ca_file:
             check_outputs((ca_file, CA_FILE))
-        peers = self._peers(cluster, request, hosts)
-        admin, users = self._users(cluster, request, hosts.main, awaits_admission=bool(peers))
+        peers = self._peers_to_admit(cluster, request, hosts)
+        admin, users = self._plan_users(cluster, request, hosts.main, awaits_admission=bool(peers))
         gets_new_addresses = request.hsms > len(existing_hsms(cluster))
         other_hosts = [host for host in hosts.others if gets_new_addresses or not host.is_configured]
         return UpTarget(
             hsms=request.hsms,
             new=new,
             authority=request.authority,
-            authority_words=self._signer(cluster) or self.use(NamedAuthorities).words(request.authority),
+            authority_words=self._signed_by(cluster) or self.use(NamedAuthorities).words(request.authority),
             identity=request.identity,
             admin=admin,
             users=users,
@@ -273,6 +295,7 @@ class ClusterUp(Service):
         )
 
     def _later_options(self, cluster: Cluster, request: UpRequest) -> LaterOptions:
+        """Return the options that a plan which stops for an offline CA stores for its continuation."""
         passwords = self.use(Passwords)
         later = LaterOptions(hsms=request.hsms, trust_anchor=request.authority.get("anchor"))
         if request.sink:
@@ -294,7 +317,7 @@ class ClusterUp(Service):
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
     ) -> Proofs:
-        """Check that the main host is fit for the work; what stands in the way of another is a warning."""
+        """Check that the main client host can do the work; problems with other hosts are only warnings."""
         host_proofs = self.use(HostProofs)
         zones = new_zones(steps)
         proofs = Proofs()
@@ -318,7 +341,10 @@ class ClusterUp(Service):
         return proofs
 
     def _password_proofs(self, cluster: Cluster, request: UpRequest) -> Proofs:
-        """Check the passwords. A restored cluster has the users of its backup, so theirs cannot be made here."""
+        """For a restore, check that the crypto users' passwords are stored.
+
+        A restored cluster has the users of its backup, so hsmctl cannot generate their passwords.
+        """
         if not request.new.backup:
             return Proofs()
         context = self.connection.context_of(cluster)
@@ -331,6 +357,11 @@ class ClusterUp(Service):
         return Proofs(tuple(checks))
 
     def _stored_password_checks(self, user: str, source: Source | None, alternative: str) -> Iterator[Precondition]:
+        """Yield the check that the user's password is stored, if the settings name a place for it.
+
+        Args:
+            alternative: A second fix to offer besides storing the password.
+        """
         passwords = self.use(Passwords)
         place = passwords.place_of(source, user)
         if place not in ("", FROM_CONTEXT):
@@ -365,18 +396,18 @@ class ClusterUp(Service):
             return inputs
         return replace(inputs, pem=anchor)
 
-    def _signer(self, cluster: Cluster) -> str:
-        """Return the CA that has signed the cluster's CSR already, if any."""
+    def _signed_by(self, cluster: Cluster) -> str:
+        """Return a description of the CA that has already signed the cluster's CSR; empty if none has."""
         if cluster.cluster_id:
             return self.connection.initializations.load(cluster.cluster_id).signed_by
         return ""
 
-    def _anchor(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> str | None:
+    def _find_trust_anchor(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> str | None:
         """Return the certificate of the cluster's CA, PEM; None for a CA that the plan creates."""
         choice = request.authority
         authorities = self.use(NamedAuthorities)
         stored_anchor = None
-        if self._signer(cluster):
+        if self._signed_by(cluster):
             stored_anchor = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
         if needs_signature(cluster):
             if not choice:
@@ -400,17 +431,17 @@ class ClusterUp(Service):
         raise Conflict(f"the CA of {cluster.cluster_id or request.name} is unknown", why, "--trust-anchor FILE")
 
     def _is_chosen_ca(self, request: UpRequest, anchor: str | None) -> bool:
-        """Return whether the options name the cluster's CA; another one may have signed it."""
+        """Return whether the CA in the options is the cluster's CA; another may already have signed the CSR."""
         choice = request.authority
         if anchor is None:
             return True
         if choice.get("ca") == "new" and Path(choice["certificate"]).exists():  # an earlier run has created it
             choice = {**choice, "ca": "file"}
-        chosen = self.use(NamedAuthorities).known_certificate(choice)
-        return chosen is not None and chosen.split() == anchor.split()
+        chosen_certificate = self.use(NamedAuthorities).known_certificate(choice)
+        return chosen_certificate is not None and chosen_certificate.split() == anchor.split()
 
     def _cas_of_original(self, request: UpRequest) -> Iterator[str | None]:
-        """Yield the CA that this machine and the context have for the cluster that a backup was taken of."""
+        """Yield the CA certificates that the state folder and the context have for the backup's cluster."""
         if original := self._backed_up_cluster(request.new.backup):
             yield self.connection.initializations.document(original.cluster_id, ANCHOR)
             yield self._context_ca(original)
@@ -427,7 +458,7 @@ class ClusterUp(Service):
         if not original_id:
             return None
         planned = planned_cluster(self.account.region, {})
-        return self._original(backup_id) or replace(planned, cluster_id=original_id, tags=backup.tags)
+        return self._find_listed_original(backup_id) or replace(planned, cluster_id=original_id, tags=backup.tags)
 
     def _context_ca(self, cluster: Cluster) -> str | None:
         path = self.connection.context_of(cluster).customer_ca
@@ -435,17 +466,22 @@ class ClusterUp(Service):
             return CustomerCas(path).own()
         return None
 
-    def _users(
+    def _plan_users(
         self, cluster: Cluster, request: UpRequest, host: UpHost, *, awaits_admission: bool
     ) -> tuple[PlannedUser, tuple[PlannedUser, ...]]:
-        """Return the first admin, and the other users that the cluster may lack; a restore creates none."""
+        """Return the first admin, and the other users that the cluster may lack; a restore creates none.
+
+        Args:
+            awaits_admission: Whether the plan has yet to allow the host in the security group. An unreachable HSM is
+                then no error.
+        """
         users = self._wanted_users(cluster, request, host.name)
         _check_distinct(users)
         if request.new.backup:
             return users[0], ()
         existing_names = set()
         if needs_activation(cluster):
-            users = [replace(user, kept=self._password_text(user.name, user.sink, cluster)) for user in users]
+            users = [replace(user, kept=self._describe_password_step(user.name, user.sink, cluster)) for user in users]
         elif host.is_configured and cluster.active_hsms:
             try:
                 existing_names = {user.name for user in self.use(UserAccounts).list(cluster, host.name).users}
@@ -456,7 +492,9 @@ class ClusterUp(Service):
         missing_users = tuple(user for user in others if user.name not in existing_names)
         if existing_names:
             for user in missing_users:
-                self._password_text(user.name, user.sink, cluster)  # raises if that password cannot be set or saved
+                self._describe_password_step(
+                    user.name, user.sink, cluster
+                )  # raises if that password cannot be set or saved
         return admin, missing_users
 
     def _wanted_users(self, cluster: Cluster, request: UpRequest, host: str) -> list[PlannedUser]:
@@ -490,7 +528,8 @@ class ClusterUp(Service):
             raise UsageError("nowhere to save the admin's password", "hsmctl saves the password before it sets it", fix)
         return sink
 
-    def _password_text(self, user: str, sink: str, cluster: Cluster) -> str:
+    def _describe_password_step(self, user: str, sink: str, cluster: Cluster) -> str:
+        """Return the plan's line on where the user's password comes from: typed, already saved, or generated."""
         if not sink:
             return f"ask for the new password of {user}"
         passwords = self.use(Passwords)
@@ -498,8 +537,12 @@ class ClusterUp(Service):
             return f"use the password of {user} that is in {passwords.says(sink, user)}"
         return f"save a new password of {user} in {passwords.says(sink, user)}"
 
-    def _peers(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> tuple[str, ...]:
-        """Return whom the security group is to allow: those named, else the hosts of a cluster that is made here."""
+    def _peers_to_admit(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> tuple[str, ...]:
+        """Return the groups and prefixes that the cluster's security group must still allow.
+
+        These are the values of `--admit` or, for a cluster that `cluster up` creates, the addresses of its client
+        hosts.
+        """
         groups = self.use(AwsClusterGroups)
         if request.peers:
             return groups.not_admitted(cluster, request.peers)
@@ -521,6 +564,10 @@ class ClusterUp(Service):
         return False
 
     def _ca_checks(self, cluster: Cluster, request: UpRequest, anchor: str | None) -> Iterator[Precondition]:
+        """Yield the CA's fingerprint for the operator to compare, and a failure if the context names another CA.
+
+        If the CSR is still to be signed, this also raises an error for anything that is known to prevent that.
+        """
         checker = self.use(CertificateChecker)
         context_ca = self._context_ca(cluster)
         if anchor:
@@ -535,7 +582,7 @@ class ClusterUp(Service):
                 fix="name a file that does not exist yet, to which the CA's certificate is written: "
                 + new_section(self.context, cluster).command({"customer_ca": FILE}),
             )
-        if needs_signature(cluster) and not self._signer(cluster):
+        if needs_signature(cluster) and not self._signed_by(cluster):
             self.use(Initializations).check_may_sign(cluster, request.authority, request.identity, anchor)
 
     def _context_checks(self, cluster: Cluster) -> Iterator[Precondition]:
@@ -600,14 +647,14 @@ def _check_distinct(users: Sequence[PlannedUser]) -> None:
 
 
 def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]:
-    """Yield what keeps a cluster that exists from becoming the one that was asked for."""
-    name = cluster.cluster_id
+    """Yield a failed precondition for each way in which an existing cluster cannot match the options."""
+    cluster_id = cluster.cluster_id
     mode = new.mode
     backup_id = new.backup.rpartition("/")[2]
     if backup_id and backup_id != (cluster.source_backup_id or "").rpartition("/")[2]:
         yield Precondition(
-            what=f"{name} was restored from {backup_id}",
-            problem=f"{name} has this name, and was not restored from {backup_id}",
+            what=f"{cluster_id} was restored from {backup_id}",
+            problem=f"{cluster_id} has this name, and was not restored from {backup_id}",
             holds=False,
             why="a backup can be restored only into a new cluster",
             fix="choose another name",
@@ -615,8 +662,8 @@ def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]
     if mode and cluster.mode and cluster.mode.upper() != mode:
         fix = "omit --mode, or choose another name for a new cluster"
         yield Precondition(
-            what=f"{name} is {mode}",
-            problem=f"{name} is not {mode}",
+            what=f"{cluster_id} is {mode}",
+            problem=f"{cluster_id} is not {mode}",
             holds=False,
             why=f"it is {cluster.mode}, which cannot be changed",
             fix=fix,
@@ -626,5 +673,5 @@ def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]
             what = f"{hsm.hsm_id} is healthy"
             problem = f"{hsm.hsm_id} is DEGRADED"
             yield Precondition(
-                what=what, problem=problem, holds=False, why=hsm.message, fix=Command("status", cluster=name)
+                what=what, problem=problem, holds=False, why=hsm.message, fix=Command("status", cluster=cluster_id)
             )

@@ -1,7 +1,8 @@
-"""Finds out beforehand whether a client host will be able to activate a cluster and work with it.
+"""Checks in advance whether a client host will be able to activate a cluster and work with it.
 
-From its initialization until its activation anyone who reaches the HSM can take a cluster over, and an HSM is billed
-from its creation. What is known to stand in the way is a failed precondition; what cannot be known is a warning.
+The plans of `cluster init` and `cluster up` include these checks, because a late failure is costly: an HSM is billed
+from its creation, and between initialization and activation anyone who reaches it can take the cluster over. A known
+obstacle becomes a failed precondition; what cannot be known becomes a warning.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _UNTESTED = (ProbeAnswer.PROHIBITED, ProbeAnswer.FAILED)
 
 @dataclass(frozen=True, slots=True)
 class Proofs:
-    """What a plan has found out."""
+    """The results of a plan's checks: preconditions and warnings. Two can be joined with `+`."""
 
     preconditions: tuple[Precondition, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -40,7 +41,7 @@ class Proofs:
         return Proofs((*self.preconditions, *other.preconditions), (*self.warnings, *other.warnings))
 
     def waivable(self) -> Proofs:
-        """Return the same findings about a host that the operator can do without."""
+        """Return a copy whose preconditions can be waived with `--allow-unreachable`."""
         checks = (
             replace(check, fix=check.fix + "; or " + waive(ALLOW_UNREACHABLE), waiver=ALLOW_UNREACHABLE)
             for check in self.preconditions
@@ -48,11 +49,11 @@ class Proofs:
         return Proofs(tuple(checks), self.warnings)
 
     def with_fix(self, fix: str) -> Proofs:
-        """Return the same findings with one fix for all."""
+        """Return a copy in which every precondition has this fix."""
         return Proofs(tuple(replace(check, fix=fix) for check in self.preconditions), self.warnings)
 
     def as_warnings(self) -> Proofs:
-        """Return the same findings about something that must not stop the plan."""
+        """Return a copy in which the failed preconditions are warnings, so that they do not stop the plan."""
         failures = (f"{check.refusal}: {check.why}" for check in self.preconditions if not check.holds)
         return Proofs(warnings=(*failures, *self.warnings))
 
@@ -61,7 +62,10 @@ class HostProofs(Service):
     """Checks one client host for one cluster, which need not exist yet."""
 
     def cli(self, host: str, cluster: Cluster) -> Proofs:
-        """Start cloudhsm-cli as activation does, with the same login, terminal and configuration file."""
+        """Check that cloudhsm-cli starts on the host and is recent enough.
+
+        It is started as activation starts it, with the same login, terminal and configuration file.
+        """
         what = f"cloudhsm-cli starts on {host}"
         try:
             with self.connection.consoles.open(host, cluster.cluster_id) as console:
@@ -91,9 +95,13 @@ class HostProofs(Service):
     def network(
         self, host: str, cluster: Cluster, new_zones: Collection[str], peers: Sequence[str], *, pauses: bool = False
     ) -> Proofs:
-        """Check routes, ACLs and security groups, once `peers` are admitted and `new_zones` have an HSM.
+        """Check that routes, ACLs and security groups will let the host reach the HSMs.
 
-        If the plan `pauses` for an offline CA, the host can still be admitted before it is needed, so that only warns.
+        Args:
+            new_zones: The zones in which the plan creates an HSM.
+            peers: The security groups and prefixes that the plan allows in the cluster's security group.
+            pauses: Whether the plan stops for an offline CA. The host can then still be allowed in the security group
+                before it is needed, so a missing rule is only a warning.
         """
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         path = SubnetPath()
@@ -106,7 +114,7 @@ class HostProofs(Service):
                 path_proofs = _path_proofs(host, path)
             except (Conflict, Denied, Unreachable) as error:
                 path_proofs = Proofs(warnings=(f"{unchecked}: {error}",))
-        admission = self._admission(host, cluster, peers, path)
+        admission = self._check_security_group(host, cluster, peers, path)
         if pauses:
             admission = admission.as_warnings()
         return admission + path_proofs
@@ -142,20 +150,21 @@ class HostProofs(Service):
         except Unreachable as error:
             return ProbeResult(target=target, answer=ProbeAnswer.UNREACHABLE, detail=str(error))
 
-    def _admission(self, host: str, cluster: Cluster, peers: Sequence[str], path: SubnetPath) -> Proofs:
+    def _check_security_group(self, host: str, cluster: Cluster, peers: Sequence[str], path: SubnetPath) -> Proofs:
+        """Check that the cluster's security group will allow the host once `peers` are added."""
         if self.context.conveniences.joins_groups:
             return Proofs()
-        unknown = f"cannot tell whether the cluster's security group will allow {host}"
+        unknown_message = f"cannot tell whether the cluster's security group will allow {host}"
         sources = tuple(peers)
         if cluster.cluster_id:
             try:
                 sources += self.use(AwsClusterGroups).sources(cluster)
             except HsmctlError as error:
-                return Proofs(warnings=(f"{unknown}: {error}",))
+                return Proofs(warnings=(f"{unknown_message}: {error}",))
         prefix = str(path.prefix or "")
         admitted = will_admit(sources, prefix, path.names)
         if admitted is None:
-            return Proofs(warnings=(f"{unknown}; it allows {', '.join(sources)}",))
+            return Proofs(warnings=(f"{unknown_message}; it allows {', '.join(sources)}",))
         name = cluster.cluster_id or cluster.name
         admit = {"--admit": (*peers, prefix or Blank("GROUP"))}
         check = Precondition(

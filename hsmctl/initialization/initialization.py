@@ -1,4 +1,12 @@
-"""Initializes clusters: fetches and verifies the CSR, has it signed and submits it, step by step or as one plan."""
+"""Initializes a cluster: fetches its CSR, verifies the hardware, has the CSR signed, and submits it to AWS.
+
+Each of these is a method for one `cluster init` command. `plan` lists them all as the steps of one plan, and `runners`
+has the code that performs each step. The progress and the certificates are stored for each cluster, so that a later
+command can continue; each event is also written to the journal and to a readable transcript.
+
+`choice` is a mapping that selects the customer CA (the key `ca` is its kind), and the "anchor" is that CA's
+certificate. `Proofs` is a bundle of a plan's preconditions and warnings.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +62,8 @@ from hsmctl.state.rules.initialization import ANCHOR, Initialization
 CSR = "csr.pem"
 SIGNED = "signed.pem"
 NEW_CA = "new-ca.pem"
-"""The certificate of a CA that was made for the cluster; it tells that CA's files from others of the same name."""
+"""The stored certificate of a CA that hsmctl created for the cluster. After an interruption, it tells that CA's files
+from other files of the same name."""
 _HARDWARE_FILES = {
     "hsm": "hsm.pem",
     "aws_hardware": "aws-hardware.pem",
@@ -78,22 +87,22 @@ class Initializations(Service):
         Raises:
             Conflict: there is no CSR yet, or it has changed since it was fetched.
         """
-        name = cluster.cluster_id
+        cluster_id = cluster.cluster_id
         csr_sha256 = self._csr_sha256(cluster)
-        initialization = self._store.load(name)
+        initialization = self._store.load(cluster_id)
         if not restart:
-            check_unchanged(name, initialization.signed_csr_sha256, csr_sha256, "signed")
-            check_unchanged(name, initialization.csr_sha256, csr_sha256, "fetched")
+            check_unchanged(cluster_id, initialization.signed_csr_sha256, csr_sha256, "signed")
+            check_unchanged(cluster_id, initialization.csr_sha256, csr_sha256, "fetched")
         if not csr_sha256:
             check_created(cluster)
-            check_unchanged(name, "", csr_sha256, "fetched")  # raises that there is no CSR
+            check_unchanged(cluster_id, "", csr_sha256, "fetched")  # raises that there is no CSR
         if initialization.csr_sha256 == csr_sha256:
             return initialization
         certificates_by_file = {file: getattr(cluster.certificates, field) for field, file in _HARDWARE_FILES.items()}
         csr = cluster.certificates.csr or ""
-        self._store.keep(name, {CSR: csr, **{file: text for file, text in certificates_by_file.items() if text}})
-        return self._remember(
-            Initialization(cluster_id=name, csr_sha256=csr_sha256), "csr fetched", csr_sha256=csr_sha256
+        self._store.keep(cluster_id, {CSR: csr, **{file: text for file, text in certificates_by_file.items() if text}})
+        return self._save_progress(
+            Initialization(cluster_id=cluster_id, csr_sha256=csr_sha256), "csr fetched", csr_sha256=csr_sha256
         )
 
     def verify(self, cluster: Cluster, roots: Mapping[str, str], skip: str = "") -> Initialization:
@@ -107,17 +116,17 @@ class Initializations(Service):
         initialization = self.fetch(cluster)
         if skip:
             updated = replace(initialization, verified_sha256=initialization.csr_sha256, unverified=skip, statements=())
-            return self._remember(updated, "identity UNVERIFIED", reason=skip)
-        hardware = self.use(HardwareRoots).verifier(roots)
-        if hardware is None:
+            return self._save_progress(updated, "identity UNVERIFIED", reason=skip)
+        verifier = self.use(HardwareRoots).verifier(roots)
+        if verifier is None:
             hint = SET_HARDWARE_ROOTS
             raise UsageError("hardware not verified", "no root certificates", hint)
-        statements = hardware.verify(cluster.certificates)
+        statements = verifier.verify(cluster.certificates)
         # This verifies the hardware of the current CSR, so an earlier UNVERIFIED mark is removed.
         updated = replace(
             initialization, verified_sha256=initialization.csr_sha256, statements=statements, unverified=""
         )
-        return self._remember(updated, "identity verified", statements=statements)
+        return self._save_progress(updated, "identity verified", statements=statements)
 
     def sign(self, cluster: Cluster, choice: Mapping[str, str]) -> Initialization:
         """Sign the CSR with the chosen CA, or take the certificate that an offline CA signed.
@@ -126,21 +135,27 @@ class Initializations(Service):
             Conflict: the hardware is not verified, the CSR has changed, or the certificate breaks a rule of CloudHSM.
             Denied: the CA's passphrase or PIN is wrong.
         """
-        name = cluster.cluster_id
-        initialization = self._store.load(name)
+        cluster_id = cluster.cluster_id
+        initialization = self._store.load(cluster_id)
         csr_sha256 = self._csr_sha256(cluster)
-        check_unchanged(name, initialization.signed_csr_sha256 or initialization.csr_sha256, csr_sha256, "fetched")
+        check_unchanged(
+            cluster_id, initialization.signed_csr_sha256 or initialization.csr_sha256, csr_sha256, "fetched"
+        )
         if initialization.verified_sha256 != csr_sha256:
-            raise Conflict(f"the hardware of {name} is not verified", "", Command("cluster init verify", cluster=name))
+            raise Conflict(
+                f"the hardware of {cluster_id} is not verified", "", Command("cluster init verify", cluster=cluster_id)
+            )
         csr = cluster.certificates.csr or ""
         if choice.get("ca") == "new":
-            unfinished_ca = self._store.document(name, NEW_CA)
-            self.use(NamedAuthorities).create(choice, unfinished_ca, lambda pem: self._store.keep(name, {NEW_CA: pem}))
+            unfinished_ca = self._store.document(cluster_id, NEW_CA)
+            self.use(NamedAuthorities).create(
+                choice, unfinished_ca, lambda pem: self._store.keep(cluster_id, {NEW_CA: pem})
+            )
         authority = self.use(NamedAuthorities).open(choice)
         signed = authority.sign(csr)
         anchor = authority.certificate()
         statements = self._certificates.check_signed(csr, signed, anchor, self.clock.now())
-        self._store.keep(name, {SIGNED: signed, ANCHOR: anchor})
+        self._store.keep(cluster_id, {SIGNED: signed, ANCHOR: anchor})
         updated = replace(
             initialization,
             signed_csr_sha256=csr_sha256,
@@ -148,23 +163,25 @@ class Initializations(Service):
             anchor_sha256=self._certificates.fingerprint(anchor),
             signed_by=self.use(NamedAuthorities).words(choice),
         )
-        return self._remember(
+        return self._save_progress(
             updated, f"CSR signed by {updated.signed_by}", statements=statements, csr_sha256=csr_sha256
         )
 
     def plan_submit(self, cluster: Cluster, allow_unreachable: str = "") -> Plan:
-        """Submit the signed certificate and the trust anchor; `allow_unreachable` waives the checks of the host.
+        """Return the plan that submits the signed certificate and the trust anchor to AWS.
 
-        Raises:
-            Conflict: a step is missing, or the CSR has changed.
+        Raises Conflict if an earlier step is missing, or the CSR has changed.
+
+        Args:
+            allow_unreachable: A reason to waive the checks of the client host; empty to enforce them.
         """
         self._check_may_submit(cluster)
         anchor_sha256 = self._store.load(cluster.cluster_id).anchor_sha256
         submission = replace(self._submission(cluster, allow_unreachable), anchor_sha256=anchor_sha256)
         steps = (submit_step(submission), wait_cluster_step("initialized"))
-        anchor = self._document(cluster.cluster_id, ANCHOR)
+        anchor = self._require_document(cluster.cluster_id, ANCHOR)
         proofs = Proofs(self._ca_to_confirm(anchor), self._expiry_warnings(anchor))
-        return self._plan(cluster, steps, proofs + self.certificate_proofs(cluster, {}), allow_unreachable)
+        return self._build_plan(cluster, steps, proofs + self.certificate_proofs(cluster, {}), allow_unreachable)
 
     def plan(
         self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str], allow_unreachable: str = ""
@@ -205,7 +222,7 @@ class Initializations(Service):
             warnings.append(f"the CSR is not signed again: the certificate from {signer} is submitted")
             anchor = self._store.document(cluster.cluster_id, ANCHOR)
         proofs = Proofs(self._ca_to_confirm(anchor), tuple(warnings)) + self.certificate_proofs(cluster, choice)
-        return self._plan(cluster, steps, proofs, allow_unreachable)
+        return self._build_plan(cluster, steps, proofs, allow_unreachable)
 
     def check_may_sign(
         self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str], anchor: str | None
@@ -228,18 +245,19 @@ class Initializations(Service):
             verifier.check_roots()
 
     def certificate_proofs(self, cluster: Cluster, choice: Mapping[str, str]) -> Proofs:
-        """Show the certificate that is to be submitted, if it exists: the stored one, else that of an offline CA.
+        """Return a passed check that describes the certificate to submit, and warnings about its expiry.
 
-        Raises:
-            Conflict: the offline CA's certificate breaks a rule of CloudHSM.
+        The certificate is the stored one, or else that of an offline CA. The result is empty if there is none yet.
+
+        Raises Conflict if the offline CA's certificate breaks a rule of CloudHSM.
         """
-        name = cluster.cluster_id
+        cluster_id = cluster.cluster_id
         csr = cluster.certificates.csr
         if not csr:
             return Proofs()
-        if self._store.load(name).signed_sha256 and not self.is_signed_anew(name, choice):
-            signed = self._document(name, SIGNED)
-            anchor = self._document(name, ANCHOR)
+        if self._store.load(cluster_id).signed_sha256 and not self.is_signed_anew(cluster_id, choice):
+            signed = self._require_document(cluster_id, SIGNED)
+            anchor = self._require_document(cluster_id, ANCHOR)
         elif "signed" in choice:
             authority = self.use(NamedAuthorities).open(choice)
             signed = authority.sign(csr)
@@ -248,16 +266,19 @@ class Initializations(Service):
         else:
             return Proofs()
         certificate = self._certificates.describe(signed)
-        shown = Precondition(
+        certificate_check = Precondition(
             what=f"the cluster's certificate is issued by {certificate.issuer}",
             holds=True,
             why=f"valid until {certificate.expires:%Y-%m-%d}, SHA-256 {certificate.sha256}",
         )
         anchor_expires = self._certificates.describe(anchor).expires
-        return Proofs((shown,), certificate_warnings(certificate.expires, anchor_expires, self.clock.now()))
+        return Proofs((certificate_check,), certificate_warnings(certificate.expires, anchor_expires, self.clock.now()))
 
     def is_signed_anew(self, cluster_id: str, choice: Mapping[str, str]) -> bool:
-        """Return whether the stored certificate's offline CA has signed another one since, such as a longer one."""
+        """Return whether `choice` has a different certificate from the same offline CA as the stored one.
+
+        The operator may have had the CSR signed again, for example with a longer validity.
+        """
         if "signed" not in choice:
             return False
         initialization = self._store.load(cluster_id)
@@ -294,8 +315,12 @@ class Initializations(Service):
     def _submission(self, cluster: Cluster, allow_unreachable: str) -> Submission:
         return Submission(host=self.use(UpHosts).activating_name(cluster), waived=allow_unreachable or None)
 
-    def _plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
-        """Build the plan. Host checks can be waived, and a taken host warns: another machine may do activation."""
+    def _build_plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
+        """Build the plan, adding the checks of the client host that is to activate the cluster.
+
+        Those checks can be waived, and a host that serves another cluster is only a warning, because the operator may
+        activate from another machine.
+        """
         (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
         title = f"initialize {cluster.cluster_id}"
         if submission.host is None:
@@ -304,13 +329,15 @@ class Initializations(Service):
         else:
             host_proofs = self.use(HostProofs).cli(submission.host, cluster).waivable()
             host_proofs += self.use(HostProofs).network(submission.host, cluster, new_zones(steps), ())
-            is_free = self.use(UpHosts).activation_check(submission.host, cluster)
-            if not is_free.holds:
-                warning = f"{is_free.refusal}: {is_free.why}; " + is_free.fix
+            host_free_check = self.use(UpHosts).activation_check(submission.host, cluster)
+            if not host_free_check.holds:
+                warning = f"{host_free_check.refusal}: {host_free_check.why}; " + host_free_check.fix
                 proofs = Proofs(warnings=(warning,)) + proofs
-            if not is_free.holds and not is_free.unknown:
+            if not host_free_check.holds and not host_free_check.unknown:
                 title += ", which no client host of the context could activate"
-                host_proofs = host_proofs.with_fix(is_free.fix).waivable()  # not to admit or change that host
+                host_proofs = host_proofs.with_fix(
+                    host_free_check.fix
+                ).waivable()  # never advise allowing or changing that host
             proofs += host_proofs
         plan = self.connection.plan("cluster", title, cluster, steps, proofs.preconditions, warnings=proofs.warnings)
         return plan.waiving({ALLOW_UNREACHABLE: allow_unreachable})
@@ -321,13 +348,13 @@ class Initializations(Service):
         return {}
 
     def _run_fetch(self, _: Step, results: StepResults) -> Wait[StepResults]:
-        def look() -> Cluster:
+        def read_cluster() -> Cluster:
             cluster = self.account.cluster(results["cluster_id"])
             check_created(cluster)
             return cluster
 
         cluster = yield from until(
-            look,
+            read_cluster,
             lambda cluster: bool(cluster.certificates.csr),
             lambda cluster: f"{cluster.cluster_id} has no CSR yet",
             clock=self.clock,
@@ -344,12 +371,14 @@ class Initializations(Service):
         return {"identity": identity}
 
     def _sign_uses(self, step: Step, results: StepResults) -> Uses:
+        """Return the files and tokens that the signing step needs; none once the CSR is signed."""
         is_signed = "cluster_id" in results and self._store.load(results["cluster_id"]).signed_csr_sha256
         if is_signed:
             return Uses()
         return sign_uses(step)
 
     def _sign_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the secrets that the signing step may prompt for; none if a stored signature will be used."""
         cluster_id = operation.found.get("cluster_id", "")
         is_signed = cluster_id and self._store.load(cluster_id).signed_csr_sha256
         if not is_signed or self.is_signed_anew(cluster_id, step.inputs):
@@ -370,27 +399,26 @@ class Initializations(Service):
     def _run_submit(self, step: Step, results: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(results["cluster_id"])
         self._check_may_submit(cluster)
-        name = cluster.cluster_id
-        check_same_ca(self._store.load(name), {**step.inputs, **results}.get("anchor_sha256"))
-        signed = self._document(name, SIGNED)
-        anchor = self._document(name, ANCHOR)
+        cluster_id = cluster.cluster_id
+        check_same_ca(self._store.load(cluster_id), {**step.inputs, **results}.get("anchor_sha256"))
+        signed = self._require_document(cluster_id, SIGNED)
+        anchor = self._require_document(cluster_id, ANCHOR)
         submission = Submission.of(step.inputs)
         if submission.host and not submission.waived:
             yield from self.use(HostProofs).check_port(submission.host, cluster)
         yield "calling InitializeCluster"
-        self._note(name, "InitializeCluster called", {})
-        self.plane.initialize(name, signed, anchor)
-        self._remember(
-            replace(self._store.load(name), submitted_at=self.clock.now()),
+        self._log_event(cluster_id, "InitializeCluster called", {})
+        self.plane.initialize(cluster_id, signed, anchor)
+        self._save_progress(
+            replace(self._store.load(cluster_id), submitted_at=self.clock.now()),
             "InitializeCluster accepted",
         )
         return {}
 
     def _find_submission(self, _: Step, results: StepResults) -> StepResults | None:
-        """Report the step as done if the cluster was initialized with our certificate.
+        """Tell a resumed operation whether the submission happened: return empty results if so, else None.
 
-        Raises:
-            Conflict: it was initialized with another certificate.
+        Raises Conflict if the cluster was initialized with another certificate.
         """
         cluster = self.account.cluster(results["cluster_id"])
         if cluster.state is ClusterState.UNINITIALIZED:
@@ -407,13 +435,13 @@ class Initializations(Service):
         return {}
 
     def _check_may_submit(self, cluster: Cluster) -> None:
-        name = cluster.cluster_id
-        check_may_submit(cluster, self._store.load(name), self._csr_sha256(cluster))
-        documents = (self._document(name, SIGNED), self._document(name, ANCHOR))
+        cluster_id = cluster.cluster_id
+        check_may_submit(cluster, self._store.load(cluster_id), self._csr_sha256(cluster))
+        documents = (self._require_document(cluster_id, SIGNED), self._require_document(cluster_id, ANCHOR))
         self._certificates.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
 
     def _ca_to_confirm(self, anchor: str | None) -> tuple[Precondition, ...]:
-        """Return the CA that the cluster will trust forever, if it is known."""
+        """Return a check that shows the fingerprint of the CA that the cluster will trust forever, if known."""
         if not anchor:
             return ()
         ca = self._certificates.describe(anchor)
@@ -424,7 +452,7 @@ class Initializations(Service):
             return ()
         return expiry_warnings(self._certificates.describe(anchor).expires, self.clock.now())
 
-    def _document(self, cluster_id: str, name: str) -> str:
+    def _require_document(self, cluster_id: str, name: str) -> str:
         text = self._store.document(cluster_id, name)
         if text is None:
             raise Conflict(
@@ -440,17 +468,19 @@ class Initializations(Service):
             return self._certificates.fingerprint(csr)
         return ""
 
-    def _remember(self, initialization: Initialization, what: str, **details: str | tuple[str, ...]) -> Initialization:
+    def _save_progress(
+        self, initialization: Initialization, event: str, **details: str | tuple[str, ...]
+    ) -> Initialization:
         """Write the journal and the transcript, then store the progress."""
-        self._note(initialization.cluster_id, what, details)
+        self._log_event(initialization.cluster_id, event, details)
         self._store.save(initialization)
         return initialization
 
-    def _note(self, cluster_id: str, what: str, details: Mapping[str, str | tuple[str, ...]]) -> None:
+    def _log_event(self, cluster_id: str, event: str, details: Mapping[str, str | tuple[str, ...]]) -> None:
         """Write an event into the journal and, one line for each detail, into the transcript."""
-        record = {"cluster": cluster_id, "what": what, "break_glass": self.connection.check_may_write(), **details}
+        record = {"cluster": cluster_id, "what": event, "break_glass": self.connection.check_may_write(), **details}
         self.journal.append("ceremony", record)
-        lines = [what]
+        lines = [event]
         for name, detail in details.items():
             if isinstance(detail, str):
                 lines.append(f"  {name}: {detail}")

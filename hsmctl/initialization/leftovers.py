@@ -1,4 +1,9 @@
-"""What is left of a deleted cluster, and how to remove it. Nothing is removed here."""
+"""Reports what a deleted cluster leaves behind, with the commands to remove it. Nothing is removed here.
+
+The leftovers are backups, stored passwords, security groups and their rules, and client hosts that are still configured
+for the cluster. `playbook.py` adds this search to the step that waits for the deletion. Each `_find_*` method yields
+one line of text for each leftover of its kind. A "place" is where a password is stored, such as `file:PATH`.
+"""
 
 from __future__ import annotations
 
@@ -34,17 +39,23 @@ class GroupLeftovers(Service):
     """Reads the security groups that a deleted cluster has left."""
 
     def naming(self, group_id: str) -> list[str]:
-        """Return the group itself if it still exists, and the groups with a rule that names it."""
+        """Return the ids of the group itself, if it still exists, and of the groups with a rule that names it."""
         with translated("ec2:DescribeSecurityGroups"):
             groups = rows(self.aws.client("ec2").describe_security_groups, "SecurityGroups")
         return [group["GroupId"] for group in groups if group_id in (group["GroupId"], *_named_groups(group))]
 
 
 class Leftovers(Service):
-    """Ends the deletion of a cluster with one result for each thing that is left."""
+    """Finds what is left once a cluster is deleted."""
 
     def after(self, wait: Run, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait for the deletion, then look. What cannot be read is said, and does not fail the operation."""
+        """Wait for the deletion, then return one step result for each leftover.
+
+        What cannot be read is reported as not checked, and does not fail the operation.
+
+        Args:
+            wait: The function that normally runs this step, and waits until the cluster is deleted.
+        """
         yield from wait(step, results)
         yield "looking for what is left"
         deleted = DeletedCluster.of(step.inputs)
@@ -56,10 +67,10 @@ class Leftovers(Service):
             tags={"Name": deleted.name},
         )
         finders: Mapping[str, Callable[[Cluster], Iterator[str]]] = {
-            "backups": self._backups,
-            "password": self._passwords,
-            "rules": self._rules,
-            "host": self._hosts,
+            "backups": self._find_backups,
+            "password": self._find_passwords,
+            "rules": self._find_security_group_rules,
+            "host": self._find_configured_hosts,
         }
         leftovers: dict[str, str] = {}
         for kind, find in finders.items():
@@ -71,18 +82,18 @@ class Leftovers(Service):
                 leftovers[f"left_{kind}_{number}"] = sentence
         return leftovers
 
-    def _backups(self, cluster: Cluster) -> Iterator[str]:
+    def _find_backups(self, cluster: Cluster) -> Iterator[str]:
         backups = self.plane.backups(cluster.cluster_id)
         backup_ids = [backup.backup_id for backup in backups if backup.state not in _GONE_BACKUPS]
         if backup_ids:
-            left = f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)})"
-            yield f"{left}; only to destroy the keys, for each: " + aws_deletion("ID", cluster.region)
+            description = f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)})"
+            yield f"{description}; only to destroy the keys, for each: " + aws_deletion("ID", cluster.region)
 
-    def _passwords(self, cluster: Cluster) -> Iterator[str]:
+    def _find_passwords(self, cluster: Cluster) -> Iterator[str]:
         passwords = self.use(Passwords)
-        users_by_place = self._places(cluster)
+        users_by_place = self._users_by_password_place(cluster)
         others = other_clusters(cluster, self.account.described())
-        places_of_others = {other.cluster_id: self._places(other) for other in others}
+        places_of_others = {other.cluster_id: self._users_by_password_place(other) for other in others}
         own_backup_ids = {backup.backup_id for backup in self.plane.backups(cluster.cluster_id)}
         restored_ids = [other.cluster_id for other in others if other.source_backup_id in own_backup_ids]
         for place, user in users_by_place.items():
@@ -98,10 +109,10 @@ class Leftovers(Service):
             elif restored_ids:
                 yield f"{sentence}; keep it for {some(restored_ids)}, restored from its backup with the same users"
             else:
-                removal = _removal(place, cluster.region)
+                removal = _password_removal_command(place, cluster.region)
                 yield f"{sentence}; once no backup or restored copy needs it, in any region or account: " + removal
 
-    def _places(self, cluster: Cluster) -> dict[str, str]:
+    def _users_by_password_place(self, cluster: Cluster) -> dict[str, str]:
         """Return the users by the places of their passwords, from the context and from earlier operations."""
         context = self.connection.context_of(cluster)
         sources = sources_by_user(context.user, context)
@@ -116,23 +127,23 @@ class Leftovers(Service):
                     users_by_place.setdefault(inputs["sink"], user)
         return {place: user for place, user in users_by_place.items() if place not in ("", FROM_CONTEXT)}
 
-    def _rules(self, cluster: Cluster) -> Iterator[str]:
-        own_id = cluster.security_group
-        if not own_id:
+    def _find_security_group_rules(self, cluster: Cluster) -> Iterator[str]:
+        cluster_group_id = cluster.security_group
+        if not cluster_group_id:
             return
-        group_ids = self.use(GroupLeftovers).naming(own_id)
+        group_ids = self.use(GroupLeftovers).naming(cluster_group_id)
         for group_id in group_ids:
-            if group_id != own_id:
+            if group_id != cluster_group_id:
                 listing = AwsCommand(
                     f"ec2 describe-security-group-rules --filters Name=group-id,Values={group_id}",
                     region=cluster.region,
                 )
-                yield f"of {group_id} that name {own_id}; to find and revoke them: " + listing
-        if own_id in group_ids:
-            command = AwsCommand(f"ec2 delete-security-group --group-id {own_id}", region=cluster.region)
-            yield f"in its security group {own_id}; once no host is a member: " + command
+                yield f"of {group_id} that name {cluster_group_id}; to find and revoke them: " + listing
+        if cluster_group_id in group_ids:
+            command = AwsCommand(f"ec2 delete-security-group --group-id {cluster_group_id}", region=cluster.region)
+            yield f"in its security group {cluster_group_id}; once no host is a member: " + command
 
-    def _hosts(self, cluster: Cluster) -> Iterator[str]:
+    def _find_configured_hosts(self, cluster: Cluster) -> Iterator[str]:
         clients = self.connection.clients
         names = self.connection.host_names(cluster, clients.names())
         others = other_clusters(cluster, self.account.described())
@@ -162,8 +173,11 @@ def _named_groups(group: Mapping[str, Any]) -> Iterator[str]:
             yield pair.get("GroupId", "")
 
 
-def _removal(place: str, region: str) -> str:
-    """Return the command that removes a stored password; advice if the place can hold more, or none is certain."""
+def _password_removal_command(place: str, region: str) -> str:
+    """Return the command that removes a stored password.
+
+    Return advice instead if the place can hold other secrets too, or no command is certain to be right.
+    """
     kind, _, where = place.partition(":")
     if kind == "file":
         return shlex.join(("rm", where))

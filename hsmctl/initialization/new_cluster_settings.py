@@ -1,4 +1,10 @@
-"""What a context has to say about a new cluster: its CA, its hosts, and after a restore the users of its original."""
+"""Works out the settings that a context needs for a new cluster.
+
+These are the cluster's CA file, its own client hosts and, after a restore, the users and password locations of the
+"original", the cluster whose backup was restored. The plans of `cluster init` and `cluster up` carry the result, so
+that it can be saved in the cluster's own section of the settings. A value that this section already has is never
+replaced.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +25,7 @@ from hsmctl.password.places import sources_by_user
 
 
 class NewClusterSettings(Service):
-    """Finds the settings that a cluster lacks. One that its own section has is never replaced."""
+    """Finds the settings that a new or restored cluster lacks."""
 
     def missing(
         self,
@@ -29,47 +35,62 @@ class NewClusterSettings(Service):
         hosts: Sequence[str] = (),
         inherited: NewSettings | None = None,
     ) -> NewSettings | None:
-        """Return the file of the chosen CA and the cluster's own `hosts`, together with what is `inherited`."""
+        """Return the settings to add for the cluster; None if there are none.
+
+        Args:
+            authority: The selected CA; its certificate file becomes `customer_ca` if that is not set.
+            hosts: The client hosts that the cluster's section must list; empty if it needs no list.
+            inherited: The result of `inherited_settings`, which is included.
+        """
         values = dict(inherited.values) if inherited else {}
-        subjects = [inherited.about] if inherited else []
+        descriptions = [inherited.about] if inherited else []
         ca_file = authority.get("certificate") or authority.get("anchor")
         if ca_file and is_lasting(ca_file) and self.connection.context_of(cluster).customer_ca is None:
             values["customer_ca"] = ca_file
-            subjects.append("the cluster's CA")
+            descriptions.append("the cluster's CA")
         if hosts:
             values["clients"] = ",".join(hosts)
-            subjects.append("the cluster's own client hosts")
+            descriptions.append("the cluster's own client hosts")
         if not values:
             return None
-        return NewSettings(about=" and ".join(subjects), values=values, section=self._section(cluster))
+        return NewSettings(about=" and ".join(descriptions), values=values, section=self._section(cluster))
 
     def inherited(self, cluster: Cluster, original: Cluster) -> NewSettings | None:
-        """Return the users, passwords and CA of the original, where the restored cluster would get others."""
-        wanted = self.connection.context_of(original)
-        present = self.connection.context_of(cluster)
+        """Return the original's users, password locations and CA where the restored cluster's would differ.
+
+        Return None if nothing differs.
+        """
+        original_context = self.connection.context_of(original)
+        restored_context = self.connection.context_of(cluster)
         section = self._section(cluster)
-        own = self.context.cluster.get(section.like or section.name) or ClusterEntry()
+        cluster_entry = self.context.cluster.get(section.like or section.name) or ClusterEntry()
         values = {}
-        user = own.user or wanted.user
-        if user != present.user:
+        user = cluster_entry.user or original_context.user
+        if user != restored_context.user:
             values["user"] = user
-        if own.crypto_users is None and wanted.crypto_users != present.crypto_users:
-            values["crypto_users"] = ",".join(wanted.crypto_users)
-        present_sources = sources_by_user(present.user, present)
-        own_sources = sources_by_user(user, own)
+        if cluster_entry.crypto_users is None and original_context.crypto_users != restored_context.crypto_users:
+            values["crypto_users"] = ",".join(original_context.crypto_users)
+        present_sources = sources_by_user(restored_context.user, restored_context)
+        own_sources = sources_by_user(user, cluster_entry)
         shared_sources = sources_by_user(self.context.user, self.context)
-        for name, source in sources_by_user(wanted.user, wanted).items():
+        for name, source in sources_by_user(original_context.user, original_context).items():
             if name in own_sources or source == present_sources.get(name):
                 continue
             has_own_place = name in present_sources and name in shared_sources and is_template(shared_sources[name])
-            if has_own_place and (self._may_hold(present_sources[name], name) or not self._may_hold(source, name)):
+            if has_own_place and (
+                self._may_hold_password(present_sources[name], name) or not self._may_hold_password(source, name)
+            ):
                 continue
             values[password_key(user, name)] = typed_source(source)
         about = "the users of the restored cluster" if values else "the cluster's CA"
-        is_written_by_plan = present.customer_ca is not None and not present.customer_ca.exists()
-        has_own_ca = own.customer_ca or is_written_by_plan or wanted.customer_ca == present.customer_ca
-        if wanted.customer_ca and wanted.customer_ca.exists() and not has_own_ca:
-            values["customer_ca"] = str(wanted.customer_ca)
+        is_written_by_plan = restored_context.customer_ca is not None and not restored_context.customer_ca.exists()
+        has_own_ca = (
+            cluster_entry.customer_ca
+            or is_written_by_plan
+            or original_context.customer_ca == restored_context.customer_ca
+        )
+        if original_context.customer_ca and original_context.customer_ca.exists() and not has_own_ca:
+            values["customer_ca"] = str(original_context.customer_ca)
         if not values:
             return None
         return NewSettings(about=about, values=values, section=section)
@@ -80,8 +101,8 @@ class NewClusterSettings(Service):
             return own_section(self.context, cluster, self.account.described)
         return new_section(self.context, cluster)
 
-    def _may_hold(self, source: Source, user: str) -> bool:
-        """Return whether a place is not known to be empty."""
+    def _may_hold_password(self, source: Source, user: str) -> bool:
+        """Return False only if the source is known to hold no password for the user."""
         passwords = self.use(Passwords)
         place = passwords.place_of(source, user)
         return place in ("", FROM_CONTEXT) or passwords.storage(place, user).read() is not None

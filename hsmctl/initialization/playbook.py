@@ -1,4 +1,9 @@
-"""How to run the plans of the noun `cluster`, whose steps can initialize and activate it."""
+"""Assembles the playbook that runs the plans of the `cluster` commands.
+
+A playbook maps each kind of plan step to its runner, the functions that perform it. This one combines the steps for
+clusters and HSMs with their safety checks, the updates of client hosts, initialization, activation, and the report of
+what a deleted cluster leaves behind. `cluster up` extends it.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +33,14 @@ _REASON_INPUTS: Mapping[str, tuple[str, str]] = {
     UpAction.EXPORT_CSR: (ALLOW_UNREACHABLE, "allow_unreachable"),
     UpAction.CHECK_SYNC: (ALLOW_UNREACHABLE, "allow_unreachable"),
 }
-"""By action: the option whose reason the step needs, and the input that holds it."""
+"""For each step action, the waiver option whose reason the step needs, and the step input to put it in."""
 
 
 class AllClusterSteps(Service):
-    """The steps of this area, and those for clusters and HSMs with their guards and the updates of client hosts."""
+    """Provides the playbook for all steps that change a cluster."""
 
     def playbook(self) -> Playbook:
-        """How to run them."""
+        """Return the combined playbook."""
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         cluster_playbook = self.use(ReachCheck).added_to(cluster_playbook)
         cluster_playbook = self.use(ClientUpdates).added_to(cluster_playbook)
@@ -43,17 +48,20 @@ class AllClusterSteps(Service):
         wait = cluster_playbook.runners[ClusterAction.WAIT_DELETED]
         own_runners[ClusterAction.WAIT_DELETED] = replace(wait, run=partial(self.use(Leftovers).after, wait.run))
         runners = {**cluster_playbook.runners, **own_runners}
-        return replace(cluster_playbook, runners=runners, risk=risk_after, starting=_with_reasons)
+        return replace(cluster_playbook, runners=runners, risk=risk_after, starting=_copy_waiver_reasons_to_steps)
 
 
-def _with_reasons(plan: Plan) -> Plan:
-    """Steps repeat two of the plan's checks, so they need the reasons for which those were waived."""
+def _copy_waiver_reasons_to_steps(plan: Plan) -> Plan:
+    """Return the plan with the reasons for waived checks copied into the steps' inputs.
+
+    Some steps repeat one of two checks of the plan when they run, and must know that it was waived.
+    """
     reasons = {check.waiver: check.waived for check in plan.preconditions if check.waived}
     steps = []
     for step in plan.steps:
-        option, name = _REASON_INPUTS.get(step.action, ("", ""))
+        option, input_name = _REASON_INPUTS.get(step.action, ("", ""))
         inputs = dict(step.inputs)
         if option and option in reasons:
-            inputs[name] = reasons[option]
+            inputs[input_name] = reasons[option]
         steps.append(replace(step, inputs=inputs))
     return replace(plan, steps=tuple(steps))

@@ -1,4 +1,10 @@
-"""The client hosts that `cluster up` sets up: one that does the work, and the cluster's others."""
+"""Chooses the client hosts that `cluster up` configures for a cluster, and checks that they can be changed.
+
+The "main" host activates the cluster, creates its users and runs the sync check; the others only get the HSM addresses
+and the CA's certificate. A host that is configured for another cluster is left out with a warning, unless
+`--switch-client` allows taking it. A host's `state` is its Client SDK configuration, with one "component" for each
+configuration file.
+"""
 
 from __future__ import annotations
 
@@ -37,10 +43,11 @@ SWITCH_CLIENT = "--switch-client"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpHost:
-    """A client host as the plan finds it."""
+    """A client host, and what its current configuration means for one cluster."""
 
     state: ClientState
     use: OtherUse
+    """The other clusters that the host is configured for; false if there are none."""
     is_configured: bool
     """Whether it has the addresses and the CA of an initialized cluster."""
 
@@ -51,7 +58,7 @@ class UpHost:
 
     @property
     def can_be_switched(self) -> bool:
-        """Return whether no component has several clusters, of which hsmctl could not choose the one to replace."""
+        """Whether each component has at most one cluster; of several, hsmctl could not choose the one to replace."""
         configurations = (component.configuration for component in self.state.components if component.own_tool)
         return all(len(configuration.clusters) <= 1 for configuration in configurations if configuration)
 
@@ -66,25 +73,28 @@ class ChosenHosts:
     """The client hosts of a cluster."""
 
     main: UpHost
-    """Activates the cluster, creates its users and checks it."""
+    """The host that activates the cluster, creates its users and checks it."""
     others: tuple[UpHost, ...]
     warnings: tuple[str, ...]
-    """About the hosts that are left out."""
+    """One warning for each host that is left out."""
     to_list: tuple[str, ...] = ()
-    """The hosts that its section has to list, because the context would give it those of another cluster too."""
+    """The hosts to list in the cluster's own section of the settings; empty if no list is needed. A list is needed if
+    the context would otherwise also give the cluster the hosts of another."""
 
 
 class UpHosts(Service):
-    """Reads the client hosts of a cluster, and takes none from another cluster unasked."""
+    """Reads a cluster's client hosts, and takes none from another cluster without permission."""
 
     def choose(self, cluster: Cluster, *, may_switch: bool) -> ChosenHosts:
-        """Choose the main host: the first with cloudhsm-cli that is free, else the first.
+        """Choose the cluster's hosts. The main one is the first free host with cloudhsm-cli, or else the first.
 
-        `may_switch` frees the cluster's first host, and all that its own table in the context lists.
+        Raises Conflict if the context has no client host for the cluster.
 
-        Raises:
-            Conflict: the context has no client host for the cluster.
-            HsmctlError: a host before the main one cannot be read.
+        Raises HsmctlError if a host before the main one cannot be read.
+
+        Args:
+            may_switch: Whether the cluster's first host, and those that its own section of the settings lists, may be
+                taken from another cluster.
         """
         first_name = self.use(CliActivation).host(cluster)
         names = self.connection.host_names(cluster)
@@ -109,7 +119,7 @@ class UpHosts(Service):
             is_switched = name in switched_names and host.can_be_switched
             if host.use and not host.is_configured and not is_switched:
                 reasons_by_name[name] = f"it is configured for another cluster ({host.use})"
-            elif name not in (first_name, *switched_names) and (doubt := self._doubt(host, cluster)):
+            elif name not in (first_name, *switched_names) and (doubt := self._why_maybe_in_use(host, cluster)):
                 reasons_by_name[name] = doubt
             elif main is None and host.has_cli:
                 main = host
@@ -136,7 +146,7 @@ class UpHosts(Service):
         return next(iter(names), None)
 
     def activation_check(self, name: str, cluster: Cluster) -> Precondition:
-        """Check that the host that `activating_name` chose can be given to the cluster without leaving another."""
+        """Check that the named host can be configured for the cluster without taking it from another."""
         check = Precondition(
             what=f"{name} is free to activate the cluster",
             problem="no client host could activate the cluster",
@@ -165,7 +175,7 @@ class UpHosts(Service):
         use = other_use(state, cluster)
         if use.addresses:
             others = other_clusters(cluster, self.account.described())
-            use = other_use(state, cluster, former_addresses(self._own_operations(), cluster, others))
+            use = other_use(state, cluster, former_addresses(self._account_operations(), cluster, others))
             if state.ca_files and trusts_cluster and is_only_one_it_can_mean(use, cluster, others):
                 use = OtherUse()
         return UpHost(state=state, use=use, is_configured=is_configured)
@@ -176,8 +186,8 @@ class UpHosts(Service):
             return bool(self.use(CustomerCas).ends(pem, cluster))
         return False
 
-    def _doubt(self, host: UpHost, cluster: Cluster) -> str:
-        """Return why a host that seems free is not taken unasked; empty if it is."""
+    def _why_maybe_in_use(self, host: UpHost, cluster: Cluster) -> str:
+        """Return why a host that seems free may still belong to another cluster; empty if nothing suggests it."""
         if host.is_configured:
             return ""
         if host.name not in self._listed_names(cluster):
@@ -187,18 +197,22 @@ class UpHosts(Service):
         has_other_ca = any(pem and not self.is_cluster_ca(pem, cluster) for pem in host.state.ca_files.values())
         return sign_of_use(host.state, cluster, has_other_ca=has_other_ca)
 
-    def _own_operations(self) -> list[Operation]:
-        """Return this account's operations: the journal is shared, and another's cluster may be parked, not gone."""
+    def _account_operations(self) -> list[Operation]:
+        """Return the journal's operations in the current AWS account.
+
+        The journal is shared, and a cluster of another account would look deleted although it may only be parked.
+        """
         accounts = ("", self.account.caller().account)
         return [operation for operation in self.connection.operations.all() if operation.plan.account in accounts]
 
     def _is_same_client(self, state: ClientState, other: ClientState) -> bool:
-        """Return whether two hosts are two ways to the same files."""
+        """Return whether two hosts are the same machine with the same configuration files, as in the lab."""
         paths = [component.path for component in state.components]
         other_paths = [component.path for component in other.components]
         return self.context.conveniences.one_machine and paths == other_paths
 
     def _listed_names(self, cluster: Cluster) -> tuple[str, ...]:
+        """Return the hosts that the cluster's own section of the settings lists."""
         for key in (cluster.cluster_id, cluster.name):
             table = self.context.cluster.get(key)
             if table and table.clients is not None:
@@ -213,7 +227,7 @@ def left_out_warning(host: str, why: str, cluster: Cluster) -> str:
 
 
 def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
-    """Check that the client host can be changed, and doing so takes no other cluster away from its applications."""
+    """Yield the checks that the host's Client SDK can be changed, and is not configured for another cluster."""
     name = host.name
     yield Precondition(
         what=f"the CloudHSM client of {name} can be changed",
@@ -238,7 +252,11 @@ def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
 
 
 def ca_file_checks(host: UpHost, cluster: Cluster, anchor: str | None) -> Iterator[Precondition]:
-    """Check that every CA file of the host gets `anchor`, which is None for a CA that is yet to be made."""
+    """Yield a failed precondition for each CA file that the plan would replace but another cluster needs.
+
+    Args:
+        anchor: The CA certificate to install; None for a CA that is yet to be created.
+    """
     name = host.name
     for entry in foreign_side_entries(host.state, cluster):
         installed_pem = host.state.ca_files.get(entry.ca_file, "")

@@ -1,4 +1,12 @@
-"""Runs the steps of `cluster up`. Those on the client host run plans of `client` and `user`, made in their turn."""
+"""Performs the steps of a `cluster up` plan.
+
+`UpSteps.playbook` maps each kind of step to its runner: the function that performs it, with helpers that name the files
+and secrets it needs or upgrade a step stored by an earlier version. A step function is a generator. It yields progress
+texts and returns results, a mapping of strings that later steps and the command read.
+
+The steps that set up a client host or create a user build the plans of the `client` and `user` commands when their turn
+comes, and run those plans' steps directly. A "sink" is the place where a password is saved.
+"""
 
 from __future__ import annotations
 
@@ -49,18 +57,18 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLe
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 NOT_SET_UP = "not_set_up_"
-"""The start of the name of a result that says why a host was not set up."""
+"""The prefix of the result keys that say why a host was not set up; the host's name follows."""
 KEYS_UNCHECKED = "keys_unchecked"
-"""The result that says why the last step listed no keys."""
+"""The key of the result that says why the sync check listed no keys."""
 PASSWORDS_REFUSED = "passwords_refused"
-"""The result that says what to do about passwords that a restored cluster refused."""
+"""The key of the result that says what to do about passwords that a restored cluster refused."""
 USERS_ABSENT = "users_absent"
-"""The result that says what to do about users in `crypto_users` that the cluster does not have."""
+"""The key of the result that says what to do about users in `crypto_users` that the cluster lacks."""
 _HSM_SECONDS = 3600.0
 
 
 class UpSteps(Service):
-    """The steps of `cluster up`, and those of clusters that it shares."""
+    """Provides the runners for the steps of `cluster up`, including those shared with other `cluster` commands."""
 
     def playbook(self) -> Playbook:
         """Return the playbook of `cluster up`. Its own steps do only what is missing, so they can be repeated."""
@@ -73,17 +81,24 @@ class UpSteps(Service):
             ClusterAction.CREATE_CLUSTER: replace(
                 create_cluster, run=partial(self._create_cluster, create_cluster.run)
             ),
-            ClusterAction.INITIALIZE: replace(submit, upgrade=_with_host),
+            ClusterAction.INITIALIZE: replace(submit, upgrade=_upgrade_add_host),
             ClusterAction.CREATE_HSM: replace(create, run=partial(self._create_hsm, create.run)),
-            UpAction.PROVIDE_PASSWORD: repeatable(self._provide, uses=_uses, secrets=self._new_password_secrets),
-            UpAction.ADMIT_CLIENT: repeatable(self._admit),
-            UpAction.EXPORT_CSR: repeatable(self._export, uses=_uses),
-            UpAction.SET_UP_CLIENT: repeatable(self._set_up_client, uses=_uses, upgrade=_with_switch),
-            UpAction.SET_UP_OTHER_CLIENT: repeatable(self._set_up_other_client, uses=_uses),
+            UpAction.PROVIDE_PASSWORD: repeatable(
+                self._provide_password, uses=_step_uses, secrets=self._new_password_secrets
+            ),
+            UpAction.ADMIT_CLIENT: repeatable(self._admit_clients),
+            UpAction.EXPORT_CSR: repeatable(self._export_csr, uses=_step_uses),
+            UpAction.SET_UP_CLIENT: repeatable(
+                self._set_up_client, uses=_step_uses, upgrade=_upgrade_add_switch_reason
+            ),
+            UpAction.SET_UP_OTHER_CLIENT: repeatable(self._set_up_other_client, uses=_step_uses),
             UpAction.CHECK_RESTORED_CA: Runner(self._check_restored_ca),
-            UpAction.ADD_USER: repeatable(self._add_user, uses=_uses, secrets=self._user_secrets),
+            UpAction.ADD_USER: repeatable(self._add_user, uses=_step_uses, secrets=self._user_secrets),
             UpAction.CHECK_SYNC: Runner(
-                self._check_with_settings, uses=_uses, secrets=self._check_secrets, upgrade=_with_settings
+                self._check_sync_with_new_settings,
+                uses=_step_uses,
+                secrets=self._sync_check_secrets,
+                upgrade=_upgrade_add_settings,
             ),
         }
         runners = {**cluster_playbook.runners, **own_runners}
@@ -116,7 +131,7 @@ class UpSteps(Service):
             yield from self.use(Clusters).wait(results["cluster_id"], _is_settled, _HSM_SECONDS)
         return (yield from create(step, results))
 
-    def _provide(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _provide_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = PlannedUser.of(step.inputs)
         yield from self.use(Passwords).provided(user.sink, user.name, user.cluster)
         return {}
@@ -126,14 +141,15 @@ class UpSteps(Service):
         return self.use(Passwords).new_secrets(user.sink, user.name, user.cluster)
 
     def _user_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the secrets that creating a user may prompt for: the admin's login, and the new password."""
         if not NewAdmin.of(step.inputs).admin_sink:  # then the cluster exists
             access = AdminAccess(cluster_id=operation.found["cluster_id"], host=PlannedUser.of(step.inputs).host)
             for secret in self.use(Admins).login_secrets(access):
-                yield replace(secret, test=partial(_if_host_is_ready, secret.test))
+                yield replace(secret, test=partial(_try_login, secret.test))
         yield from self._new_password_secrets(step, operation)
 
-    def _check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
-        """Yield the password of the crypto user, unless this operation sets it."""
+    def _sync_check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the prompt for the crypto user's password, unless it is stored or this operation sets it."""
         steps = {record.step.action: record.step for record in operation.left}
         cluster = operation.found.get("cluster_id") or tags_of(steps[ClusterAction.CREATE_CLUSTER])["Name"]
         connection = self.connection.with_new_settings(operation.plan.settings)
@@ -142,18 +158,19 @@ class UpSteps(Service):
         if not is_stored(context.password) and context.user.lower() not in new_users:
             yield StepSecret(read=partial(connection.checking_login, cluster))
 
-    def _admit(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _admit_clients(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
         self.use(AwsClusterGroups).admit(self._cluster(results), Admission.of(step.inputs).peers)
         return {}
 
-    def _export(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _export_csr(self, step: Step, results: StepResults) -> Wait[StepResults]:
         path = Ending.of(step.inputs).csr_out
         yield f"SHA-256 of the CSR: {results['csr_sha256']}"
         write_output(Path(path), CSR_FILE, (self._cluster(results).certificates.csr or "").encode())
         return {"csr_file": path}
 
     def _set_up_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Install the CA's certificate and the HSM addresses on a client host, where they are missing."""
         inputs = ClientInputs.of(step.inputs)
         cluster = self._cluster(results)
         store = self.connection.initializations
@@ -174,12 +191,12 @@ class UpSteps(Service):
             write_output(ca_file, CA_FILE, pem.encode())
         playbook = self.use(ClientSteps).playbook()
         # The CA comes before the configure tool, as in the user guide (cluster-connect).
-        yield from _run(_ca_steps(state, pem), playbook, results)
+        yield from _run_steps(_ca_steps(state, pem), playbook, results)
         if inputs.switch or not has_addresses(state, cluster):
             plan = self.use(ClientSetups).plan_configure(cluster, inputs.host, may_switch=bool(inputs.switch))
-            yield from _run(plan.steps, playbook, results)
+            yield from _run_steps(plan.steps, playbook, results)
         if not state.ca_files:  # the new configuration says where the CA's certificate belongs
-            yield from _run(_ca_steps(self.connection.clients.look(inputs.host), pem), playbook, results)
+            yield from _run_steps(_ca_steps(self.connection.clients.look(inputs.host), pem), playbook, results)
         return {"client": inputs.host}
 
     def _set_up_other_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -194,6 +211,7 @@ class UpSteps(Service):
         return {}
 
     def _add_user(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Create a user unless it exists; raise Conflict if it has another role or is not on every HSM."""
         user = PlannedUser.of(step.inputs)
         cluster = self._cluster(results)
         accounts = self.use(UserAccounts)
@@ -223,7 +241,7 @@ class UpSteps(Service):
             steps = [
                 replace(planned_step, inputs={**planned_step.inputs, "sink": user.sink}) for planned_step in plan.steps
             ]
-            yield from _run(steps, accounts.playbook(), results)
+            yield from _run_steps(steps, accounts.playbook(), results)
             self._forget_refusals(cluster, user.name)
             if not user.sink:
                 password = self.use(Passwords).typed(user.name, cluster)
@@ -241,8 +259,11 @@ class UpSteps(Service):
         if refusals:
             breaker.reset(refusals)
 
-    def _check_with_settings(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Check a restored cluster with the passwords of its original, also if they are not saved for it."""
+    def _check_sync_with_new_settings(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Run the sync check with the plan's new settings, even if they have not been saved.
+
+        A restored cluster needs them for the passwords of the cluster that was backed up.
+        """
         connection = self.connection.with_new_settings(NewSettings.of(step.inputs))
         return connection.use(UpSteps).check_sync(step, results)
 
@@ -263,19 +284,19 @@ class UpSteps(Service):
             levels = frozenset({EvidenceLevel.HOST})
         absent = self._absent_users(cluster, host)
         report = self.use(SyncChecks).check_cluster(cluster, levels, host, absent_users=absent)
-        findings: dict[str, str] = {"sync_check": report.verdict}
+        check_results: dict[str, str] = {"sync_check": report.verdict}
         if absent:
-            findings[USERS_ABSENT] = absent_users_warning(self.connection.context_of(cluster), cluster, absent)
+            check_results[USERS_ABSENT] = absent_users_warning(self.connection.context_of(cluster), cluster, absent)
         if cluster.source_backup_id and (users := _only_refused_users(report)):
             # An open operation would block `user change-password`, which is the repair.
-            return {**findings, PASSWORDS_REFUSED: _old_passwords_warning(users, cluster)}
+            return {**check_results, PASSWORDS_REFUSED: _old_passwords_warning(users, cluster)}
         if report.exit_code is not ExitCode.OK:
             why = "; ".join(finding.sentence for finding in report.findings[:3])
             what = f"the sync check of {cluster.cluster_id} did not pass"
             raise Partial(what, why, Command("sync check", cluster=cluster.cluster_id))
         if not lists_keys:
-            return {**findings, KEYS_UNCHECKED: _one_hsm_warning(host, cluster)}
-        return findings
+            return {**check_results, KEYS_UNCHECKED: _one_hsm_warning(host, cluster)}
+        return check_results
 
     def _absent_users(self, cluster: Cluster, host: str) -> list[str]:
         """Return the users in `crypto_users` that the cluster lacks; they own no key that the check could miss."""
@@ -288,13 +309,13 @@ class UpSteps(Service):
         return self.account.cluster(results["cluster_id"])
 
 
-def _run(steps: Sequence[Step], playbook: Playbook, results: StepResults) -> Wait[None]:
+def _run_steps(steps: Sequence[Step], playbook: Playbook, results: StepResults) -> Wait[None]:
     for step in steps:
         yield from playbook.runners[step.action].run(step, results)
 
 
-def _if_host_is_ready(log_in: Callable[[], object]) -> None:
-    """Test a login, unless the host reaches the cluster only after earlier steps."""
+def _try_login(log_in: Callable[[], object]) -> None:
+    """Test a login, ignoring the errors of a host that can reach the cluster only after earlier steps."""
     with suppress(Conflict, Unreachable):
         log_in()
 
@@ -349,18 +370,19 @@ def _one_hsm_warning(host: str, cluster: Cluster) -> str:
     )
 
 
-def _with_host(step: Step, plan: Plan) -> Step:
+def _upgrade_add_host(step: Step, plan: Plan) -> Step:
     """Add the host that must reach the HSM, which earlier versions did not store in the step."""
     return replace(step, inputs={"host": Ending.of(plan.steps[-1].inputs).host, **step.inputs})
 
 
-def _with_settings(step: Step, plan: Plan) -> Step:
+def _upgrade_add_settings(step: Step, plan: Plan) -> Step:
+    """Copy the plan's new settings into the step's inputs."""
     if plan.settings is None:
         return step
     return replace(step, inputs={**step.inputs, **plan.settings.stored()})
 
 
-def _with_switch(step: Step, plan: Plan) -> Step:
+def _upgrade_add_switch_reason(step: Step, plan: Plan) -> Step:
     """Add the reason for taking a host, which earlier versions stored only in the plan."""
     return replace(step, inputs={"switch": switch_reason(plan), **step.inputs})
 
@@ -370,7 +392,8 @@ def _is_settled(cluster: Cluster) -> bool:
     return not creating and cluster.state is not ClusterState.UPDATE_IN_PROGRESS
 
 
-def _uses(step: Step, _: StepResults) -> Uses:
+def _step_uses(step: Step, _: StepResults) -> Uses:
+    """Return the files, password sinks and client host that a step depends on."""
     host = step.inputs.get("host", "")
     csr_out = step.inputs.get("csr_out", "")
     sinks = (step.inputs.get("sink", ""), step.inputs.get("admin_sink", ""))

@@ -1,4 +1,9 @@
-"""What becomes of an interrupted `cluster up`: it is checked again and continued, or a new plan takes over."""
+"""Decides what becomes of an interrupted `cluster up`: it is resumed, or a new plan takes over.
+
+An operation is a plan that was started. The journal has a record for each of its steps: `operation.left` are those not
+finished, `changed` says that a step may have changed something, and `found` holds the steps' results. The command uses
+these functions when it is run again, and `check_again` runs before an operation is resumed.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +30,10 @@ _UNSIGNED = (ClusterState.CREATE_IN_PROGRESS, ClusterState.UNINITIALIZED)
 
 
 class UpResumption(Service):
-    """Compares an open operation with what has happened since."""
+    """Compares an interrupted operation with the current state of its cluster."""
 
     def interrupted(self, name: str) -> Operation | None:
-        """The open operation of an earlier `cluster up` with this name."""
+        """Return the open `cluster up` operation for this name in the current account and region, or None."""
         wanted = (NOUN, name, self.account.region, self.account.caller().account)
         for operation in self.connection.operations.all():
             plan = operation.plan
@@ -38,21 +43,30 @@ class UpResumption(Service):
         return None
 
     def is_overtaken(self, operation: Operation) -> bool:
-        """Whether somebody else has created, initialized, activated or deleted the cluster, or signed it anew."""
+        """Return whether the operation is out of date.
+
+        It is if the cluster was created, initialized, activated or deleted outside it, or an offline CA has signed a
+        new certificate.
+        """
         cluster = self.use(ClusterUp).find_any(operation.found.get("cluster_id") or operation.plan.confirmed_by)
-        if creation := _left(operation, ClusterAction.CREATE_CLUSTER):
+        if creation := _find_remaining_step(operation, ClusterAction.CREATE_CLUSTER):
             return cluster is not None and (not creation.changed or bool(cluster.hsms))
         if cluster is None:
             # AWS may not list a cluster yet that was just created.
             return not operation.left or operation.left[0].step.action != ClusterAction.WAIT_CLUSTER
-        submission = _left(operation, ClusterAction.INITIALIZE) or _left(operation, UpAction.EXPORT_CSR)
+        submission = _find_remaining_step(operation, ClusterAction.INITIALIZE) or _find_remaining_step(
+            operation, UpAction.EXPORT_CSR
+        )
         if submission and not submission.changed:
             return cluster.state not in _UNSIGNED or self._is_signed_anew(operation, cluster)
-        activation = _left(operation, ClusterAction.ACTIVATE)
+        activation = _find_remaining_step(operation, ClusterAction.ACTIVATE)
         return activation is not None and not activation.changed and not needs_activation(cluster)
 
     def may_replace(self, operation: Operation) -> bool:
-        """Whether a new plan would see all that the operation has bought."""
+        """Return whether a new plan can take over without buying anything twice.
+
+        That requires that AWS already lists every cluster and HSM that the operation has created.
+        """
         if may_be_replaced(operation):
             return True
         creations = [record for record in operation.steps if record.step.action in _CREATIONS]
@@ -70,8 +84,8 @@ class UpResumption(Service):
             Conflict: a check that passed for the plan fails now.
         """
         steps = [record.step for record in operation.left]
-        commits = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)
-        if not commits or leaves_open(operation):
+        creates_or_initializes = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)
+        if not creates_or_initializes or leaves_open(operation):
             return
         cluster = self._cluster(operation)
         if cluster is None:
@@ -94,8 +108,11 @@ class UpResumption(Service):
         return self.use(Initializations).is_signed_anew(cluster.cluster_id, next(choices, {}))
 
     def _cluster(self, operation: Operation) -> Cluster | None:
-        """The operation's cluster as it is, or as it is planned; None while AWS does not list it."""
-        record = _left(operation, ClusterAction.CREATE_CLUSTER)
+        """Return the operation's cluster, or a placeholder if it is still to be created.
+
+        Return None if it was created but AWS does not list it.
+        """
+        record = _find_remaining_step(operation, ClusterAction.CREATE_CLUSTER)
         if record is None:
             return next(iter(self.account.described([operation.target])), None)
         creation = ClusterCreation.of(record.step.inputs)
@@ -110,12 +127,16 @@ class UpResumption(Service):
 
 
 def asks_the_same(operation: Operation, request: UpRequest) -> bool:
-    """Whether an interrupted operation was started with these options."""
+    """Return whether an interrupted operation was started with these options."""
     return Ending.of(operation.plan.steps[-1].inputs).request == request.digest
 
 
 def may_be_replaced(operation: Operation) -> bool:
-    """Whether a new plan can take over without a look at AWS, which may have begun a cluster or an HSM."""
+    """Return whether the journal alone shows that a new plan can take over.
+
+    It does not while the next step creates or waits for a cluster or an HSM, which AWS may have begun, unless that step
+    failed.
+    """
     if not operation.left:
         return True
     next_record = operation.left[0]
@@ -123,11 +144,11 @@ def may_be_replaced(operation: Operation) -> bool:
 
 
 def switch_reason(plan: Plan) -> str:
-    """Why the plan takes its main host from another cluster; empty if it does not."""
+    """Return the reason given with `--switch-client` for taking the main host from another cluster, or ""."""
     return next((check.waived for check in plan.preconditions if check.waiver == SWITCH_CLIENT), "")
 
 
-def _left(operation: Operation, action: str) -> StepRecord | None:
+def _find_remaining_step(operation: Operation, action: str) -> StepRecord | None:
     return next((record for record in operation.left if record.step.action == action), None)
 
 

@@ -1,7 +1,8 @@
 """Lists the EC2 instances that the network configuration allows to reach a cluster's HSMs.
 
-hsmctl suggests these instances as client hosts. They are derived from the cluster's exposure, the result of `net
-exposure`: the network interfaces and address ranges (sources) that can reach the HSMs.
+The setup dialog suggests these instances as client hosts, and `posture check` uses them too. They are derived from the
+cluster's exposure, the result of `net exposure`: the network interfaces and address ranges (sources) that can reach the
+HSMs.
 """
 
 from __future__ import annotations

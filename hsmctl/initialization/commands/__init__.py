@@ -1,1 +1,1 @@
-"""`cluster init` and `cluster activate`."""
+"""The commands `cluster init`, `cluster activate` and `cluster up`."""

@@ -1,4 +1,8 @@
-"""`cluster activate`: set the first admin's password and create a second admin."""
+"""`cluster activate`: set the first admin's password and create a second admin.
+
+`Activations` builds the plan, and `run_change` shows it, asks for confirmation and runs it. hsmctl generates both
+passwords and saves each in a "sink", such as a file or a keyring entry.
+"""
 
 from __future__ import annotations
 
@@ -43,12 +47,12 @@ from hsmctl.password.passwords import SINK_HELP
 def activate(session: Session, cluster: str | None, first: str, second: str, name: str, options: ChangeOptions) -> int:
     """Activate an initialized cluster. Saves new passwords for two admins, sets them and tests both logins."""
 
-    def plan() -> Plan:
-        selected = session.connection.account.only(cluster)
-        session.out.risk = risk_of(selected)
-        return session.connection.use(Activations).plan(selected, first, second, name)
+    def make_plan() -> Plan:
+        selected_cluster = session.connection.account.only(cluster)
+        session.out.risk = risk_of(selected_cluster)
+        return session.connection.use(Activations).plan(selected_cluster, first, second, name)
 
-    return run_change(session, options, plan)
+    return run_change(session, options, make_plan)
 
 
 verbs = (activate,)

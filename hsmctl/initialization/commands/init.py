@@ -1,4 +1,12 @@
-"""`cluster init`: initialize a cluster, all steps at once or one command for each."""
+"""`cluster init`: initialize a new cluster, either with all steps at once or with one command for each.
+
+The steps are `csr` (save the first HSM's certificate signing request), `verify` (check that the hardware is genuine),
+`sign` (sign the CSR with the customer CA) and `submit` (send the certificate to AWS). `Initializations` does the work
+and stores the progress, which `status` shows.
+
+`cluster up` shares two groups of options that are defined here. A command gets them as mappings of strings, which a
+plan can store: `authority` selects the CA, and `identity` says how the hardware is verified.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +54,7 @@ def authority_options(function: Callable[..., int], *, partly: bool = False) -> 
     @functools.wraps(function)
     def call(session: Session, *values: object, **others: object) -> int:
         option_values = {name: others.pop(name) for name in _CA_OPTION_NAMES}
-        return function(session, *values, authority=_named_authority(session, option_values, partly=partly), **others)
+        return function(session, *values, authority=_parse_ca_options(session, option_values, partly=partly), **others)
 
     key_out_type: click.Path = OutputPath(NEW_CA_KEY, dir_okay=False)
     if partly:  # the plan checks it, because the same command is run again after it has written the key
@@ -114,11 +122,12 @@ _CA_OPTION_NAMES = (
 )
 
 
-def _named_authority(session: Session, option_values: Mapping[str, object], *, partly: bool) -> dict[str, str]:
-    """The chosen CA in the form that plans store; the default in the lab is the lab's own CA.
+def _parse_ca_options(session: Session, option_values: Mapping[str, object], *, partly: bool) -> dict[str, str]:
+    """Return the selected CA as the mapping that plans store; the key `ca` is its kind.
 
-    Raises:
-        UsageError: the options do not fit together.
+    In the lab, the default is the lab's own CA. With `partly`, the result is empty if no CA is selected.
+
+    Raises UsageError if the options do not fit together.
     """
     options = {name: _stored_text(value) for name, value in option_values.items() if value}
     key_file_inputs = {}
@@ -131,7 +140,7 @@ def _named_authority(session: Session, option_values: Mapping[str, object], *, p
         flags = " and ".join(f"--{name.replace('_', '-')}" for name in ca_sources)
         raise UsageError("cannot choose a CA", f"{flags} are mutually exclusive", "use one of them")
     if "ca_token" in options:
-        return _on_token(session, options)
+        return _parse_token_ca_options(session, options)
     if "ca_key" in options and "ca_cert" in options:
         return {"ca": "file", "key": absolute(options["ca_key"]), "certificate": options["ca_cert"], **key_file_inputs}
     if "ca_key_out" in options:
@@ -156,12 +165,12 @@ def _stored_text(option_value: object) -> str:
     return str(option_value)
 
 
-def _on_token(session: Session, options: Mapping[str, str]) -> dict[str, str]:
-    """A CA whose key is on a token of the context.
+def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> dict[str, str]:
+    """Return the mapping for a CA whose key is on a PKCS#11 token or in another cluster.
 
-    Raises:
-        UsageError: the options do not fit together, or the key's name cannot be read.
-        Conflict: the context has no such token.
+    Raises UsageError if the options do not fit together, or the key's name cannot be parsed.
+
+    Raises Conflict if the context has no such token.
     """
     if "ca_key" not in options or "ca_key_out" in options or "signed_cert" in options:
         raise UsageError(
@@ -188,7 +197,7 @@ def _on_token(session: Session, options: Mapping[str, str]) -> dict[str, str]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InitializationRow:
-    """How far the initialization of a cluster is."""
+    """The progress of a cluster's initialization."""
 
     cluster_id: str
     state: str
@@ -196,7 +205,7 @@ class InitializationRow:
     next: str
     """The next command, or what to wait for."""
     critical: str | None
-    """Why this state must not be left as it is."""
+    """Why the cluster is at risk if it is left in this state; null if it is not."""
     identity: str | None
     """verified, UNVERIFIED, or null if the hardware was not checked yet."""
     unverified_reason: str | None
@@ -208,6 +217,7 @@ class InitializationRow:
     signed_by: str | None
     submitted_at: datetime | None
     transcript: tuple[str, ...]
+    """The lines of the log of all initialization steps so far."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -217,7 +227,7 @@ class CsrRow:
     cluster_id: str
     csr: str
     csr_sha256: str
-    """SHA-256 of the request as DER, to compare by telephone."""
+    """The SHA-256 of the CSR in DER form, for comparing it out of band."""
 
 
 def identity_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -277,13 +287,13 @@ def run(
 ) -> int:
     """Run all steps of the initialization. Adds an HSM, verifies its hardware, signs its CSR and submits it to AWS."""
 
-    def make() -> Plan:
+    def make_plan() -> Plan:
         connection = session.connection
-        selected = _selected(session, cluster)
+        selected = _select_cluster(session, cluster)
         plan = connection.use(Initializations).plan(selected, authority, identity, allow_unreachable)
         return replace(plan, settings=connection.use(NewClusterSettings).missing(selected, authority=authority))
 
-    return run_change(session, options, make)
+    return run_change(session, options, make_plan)
 
 
 @verb("csr", "hsmctl cluster init csr", "hsmctl cluster init csr --out request.pem")
@@ -294,7 +304,7 @@ def run(
 def csr(session: Session, cluster: str | None, out: Path | None, break_glass: str, *, restart: bool) -> int:
     """Save the CSR and certificates of the first HSM, and show the CSR."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    selected = _selected(session, cluster)
+    selected = _select_cluster(session, cluster)
     initialization = session.connection.use(Initializations).fetch(selected, restart=restart)
     text = selected.certificates.csr or ""
     if out is not None:
@@ -314,7 +324,7 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
 def verify(session: Session, cluster: str | None, identity: dict[str, str], break_glass: str) -> int:
     """Verify that the first HSM is genuine hardware. Possible only before `submit`."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    selected = _selected(session, cluster)
+    selected = _select_cluster(session, cluster)
     session.connection.use(Initializations).verify(selected, identity, identity.get("skip", ""))
     return _show(session, selected)
 
@@ -331,7 +341,7 @@ def verify(session: Session, cluster: str | None, identity: dict[str, str], brea
 def sign(session: Session, cluster: str | None, authority: dict[str, str], break_glass: str) -> int:
     """Sign the CSR with your CA. An offline CA's certificate is given with --signed-cert."""
     begin(session, ChangeOptions(break_glass=break_glass))
-    selected = _selected(session, cluster)
+    selected = _select_cluster(session, cluster)
     session.connection.use(Initializations).sign(selected, authority)
     settings = session.connection.use(NewClusterSettings).missing(selected, authority=authority)
     return _show(session, selected, (settings.advice,) if settings else ())
@@ -346,7 +356,9 @@ def submit(session: Session, cluster: str | None, allow_unreachable: str, option
     return run_change(
         session,
         options,
-        lambda: session.connection.use(Initializations).plan_submit(_selected(session, cluster), allow_unreachable),
+        lambda: session.connection.use(Initializations).plan_submit(
+            _select_cluster(session, cluster), allow_unreachable
+        ),
     )
 
 
@@ -354,7 +366,7 @@ def submit(session: Session, cluster: str | None, allow_unreachable: str, option
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 def status(session: Session, cluster: str | None) -> int:
     """Show the next step of the initialization. Exit 1 if the cluster is at risk."""
-    return _show(session, _selected(session, cluster))
+    return _show(session, _select_cluster(session, cluster))
 
 
 class _Init(Noun):
@@ -373,7 +385,8 @@ noun = _Init(
 verbs = (noun,)
 
 
-def _selected(session: Session, cluster: str | None) -> Cluster:
+def _select_cluster(session: Session, cluster: str | None) -> Cluster:
+    """Return the named cluster, or the only one, and tell the output whether it is at risk."""
     selected = session.connection.account.only(cluster)
     session.out.risk = risk_of(selected)
     return selected
@@ -457,7 +470,7 @@ def _lines(row: InitializationRow, page: Page) -> Iterator[str]:
         yield from ("", *row.transcript)
 
 
-def _check(row: InitializationRow) -> Check:
+def _monitoring_result(row: InitializationRow) -> Check:
     if row.critical:
         level = Level.CRITICAL
     elif row.stage == InitializationStep.ACTIVE:
@@ -478,5 +491,5 @@ STATUS: View[InitializationRow] = View(
     document=InitializationRow,
     lines=_lines,
     names=lambda row: [row.stage],
-    check=_check,
+    check=_monitoring_result,
 )

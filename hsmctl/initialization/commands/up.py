@@ -1,4 +1,9 @@
-"""`cluster up`: from nothing, or from an unfinished cluster, to one that applications can use."""
+"""`cluster up`: create, restore or finish a cluster so that applications can use it.
+
+The command collects its options in an `UpRequest`. If an earlier run for the same cluster was interrupted, it resumes
+that operation or abandons it for a new plan. Otherwise `ClusterUp` plans the missing steps, and `run_change` confirms
+and runs them. The exit code says "partial" if something is left to do, such as a signature by an offline CA.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +63,7 @@ class UpResult:
     hsms: int
     """The number of ACTIVE HSMs."""
     zones: int
+    """The number of Availability Zones that have an ACTIVE HSM."""
     operation_id: str | None
     """Null if nothing was to be done."""
     sync_check: str | None
@@ -166,7 +172,7 @@ def up(
     operations = connection.operations
     if existing := service.find_any(name):
         session.out.risk = risk_of(existing)
-    if runs_here and (earlier := _to_resume(connection, request)):
+    if runs_here and (earlier := _resume_or_abandon(connection, request)):
         session.out.say(f"{earlier.plan.title}: {counted(len(earlier.left), 'step')} left")
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
         events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
@@ -175,7 +181,7 @@ def up(
     if runs_here and not plan.steps:
         check_preconditions(operations.with_preconditions(plan))
         warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
-        return _show(session, name, plan.target, None, {}, warnings)
+        return _show_result(session, name, plan.target, None, {}, warnings)
     # The plan has listed the steps, so the progress names only their stages.
     headings = {numbers[0]: stage for stage, numbers in stages(plan.steps).items()}
     return run_change(session, options, lambda: plan, partial(_finish, session, headings=headings, save=options.save))
@@ -184,8 +190,12 @@ def up(
 verbs = (up,)
 
 
-def _to_resume(connection: Connection, request: UpRequest) -> Operation | None:
-    """Return the interrupted operation that still does what is asked; close another if a new plan can take over."""
+def _resume_or_abandon(connection: Connection, request: UpRequest) -> Operation | None:
+    """Return the interrupted operation to resume, if there is one with the same options.
+
+    An interrupted operation is abandoned if the cluster has changed since, or if the options differ and a new plan can
+    safely take over.
+    """
     resumption = connection.use(UpResumption)
     earlier = resumption.interrupted(request.name)
     if earlier is None:
@@ -202,13 +212,18 @@ def _to_resume(connection: Connection, request: UpRequest) -> Operation | None:
 def _finish(
     session: Session, plan: Plan, events: Iterator[Event], headings: Mapping[int, str] | None, *, save: bool
 ) -> int:
+    """Run the operation with a progress display, deal with the plan's new settings, and show the result.
+
+    Args:
+        headings: The name of each stage, by the number of its first step; None for no stage headings.
+    """
     operation = run_with_progress(session, events, headings)
     results = dict(operation.found)
     warnings = settle_settings(session, plan, save=save)
-    return _show(session, plan.confirmed_by, results["cluster_id"], operation.operation_id, results, warnings)
+    return _show_result(session, plan.confirmed_by, results["cluster_id"], operation.operation_id, results, warnings)
 
 
-def _show(
+def _show_result(
     session: Session,
     name: str,
     cluster_id: str,

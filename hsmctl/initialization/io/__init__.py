@@ -1,1 +1,1 @@
-"""CAs, hardware certificates, and the places for new passwords."""
+"""The input and output of initialization: CA files, hardware certificates, and commands on a client host."""

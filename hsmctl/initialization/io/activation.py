@@ -1,4 +1,8 @@
-"""Activates a cluster with cloudhsm-cli on a client host of the context."""
+"""Runs the cloudhsm-cli commands that activate a cluster, on one of the context's client hosts.
+
+The steps of an activation (`initialization/activation.py`) call these methods. Each call opens cloudhsm-cli on a host
+that serves the cluster, does one thing and closes it again.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +33,16 @@ class CliActivation(Service):
             console.activate(password)
 
     def obstacles(self, cluster: Cluster, admin: str, second_admin: str) -> tuple[Precondition, ...]:
-        """Return an unmet requirement if the host cannot set the passwords of these admins; else nothing."""
+        """Return a failed precondition if the host cannot set these admins' passwords; otherwise nothing."""
         creation = f"user create --username {second_admin} --role {Role.ADMIN}"
         with self._console(cluster) as console:
             return session_obstacles(console, ["cluster activate", login_line(admin, Role.ADMIN), creation])
 
     def activated(self, cluster: Cluster) -> bool:
-        """Whether the HSM has an admin (`user list` shows role admin, not unactivated-admin); needs no login."""
+        """Return whether the cluster is activated. This needs no login.
+
+        It is if `user list` shows a user with the role admin rather than unactivated-admin.
+        """
         return bool(self.admins(cluster))
 
     def login(self, cluster: Cluster, admin: str, password: Secret) -> None:
@@ -51,7 +58,7 @@ class CliActivation(Service):
             session.create_user(name, Role.ADMIN, new_password)
 
     def admins(self, cluster: Cluster) -> tuple[str, ...]:
-        """The names of all admins; needs no login."""
+        """Return the names of all admins. This needs no login."""
         with self._console(cluster) as console:
             return tuple(user.name for user in console.users() if user.role == Role.ADMIN)
 
@@ -59,10 +66,12 @@ class CliActivation(Service):
         return self.connection.console.open(cluster.cluster_id)
 
     def host(self, cluster: Cluster | str) -> str:
-        """The client host to configure for a new cluster; a text is the name of one that has yet to be created.
+        """Return the name of the cluster's first client host.
 
-        Raises:
-            Conflict: the context has no client host for it.
+        Raises Conflict if the context has no client host for it.
+
+        Args:
+            cluster: The cluster, or the name of one that has yet to be created.
         """
         host_name = next(iter(self.connection.host_names(cluster)), None)
         if host_name is None:

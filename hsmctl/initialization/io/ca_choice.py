@@ -1,6 +1,9 @@
-"""Opens the CA that signs a cluster's CSR: a key file, a new CA, a key on a token, an offline CA, or the lab's CA.
+"""Opens the CA that signs a cluster's CSR, as the options of `cluster init` or `cluster up` selected it.
 
-The choice is a mapping of texts, because the journal stores it: `ca` is the kind, the other names depend on it.
+The selection (`CaChoice`) is a mapping of strings without secrets, because the journal of an operation stores it. Its
+key `ca` is the kind: `file` (an encrypted key file), `new` (a key file that hsmctl creates), `token` (a key on a
+PKCS#11 token), `offline` (the operator brings the signed certificate) or `context` (the lab's own CA). The other keys,
+such as `key` and `certificate`, depend on the kind. The first two kinds are "software" CAs.
 """
 
 from __future__ import annotations
@@ -33,7 +36,10 @@ _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-ou
 
 
 def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]:
-    """Reads the passphrase of a named CA; one for a key that is yet to be made is typed twice."""
+    """Return a function that reads a software CA's passphrase from its file, or prompts with `ask`.
+
+    The passphrase for a key that is yet to be created must be typed twice.
+    """
 
     def read(choice: CaChoice) -> Secret:
         if choice["ca"] == "file":
@@ -52,7 +58,7 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]
 
 def _check_encrypted(path: str) -> None:
     """Refuse a key without a passphrase before one is asked for."""
-    pem = _read(path, _all_blocks)
+    pem = _read_as_pem(path, _read_pem_blocks)
     if "PRIVATE KEY-----" in pem and "ENCRYPTED" not in pem:
         encrypted = shell_word(f"{path}.encrypted")
         why = "it is not encrypted, so anyone who can read the file could sign cluster certificates"
@@ -65,18 +71,23 @@ def _has_new_key(choice: CaChoice) -> bool:
 
 
 class NamedAuthorities(Service):
-    """Opens the CA that a plan names. The name is stored in the journal and holds no secret."""
+    """Opens, creates and describes the CA that a `CaChoice` selects."""
 
     def create(self, choice: CaChoice, unfinished_ca: str | None, remember: Callable[[str], None]) -> None:
-        """Write the files of a new CA, or complete them if they belong to the certificate `unfinished_ca`.
+        """Create the key and certificate files of a new CA, or complete those of an interrupted run.
 
-        Raises:
-            Denied: as `open`.
-            UsageError: one of the files exists and is not of this CA, or the key would be in the state folder.
+        Raises Denied if the context is protected and --accept-software-ca was not given.
+
+        Raises UsageError if one of the files exists and is not of this CA, or the key would be in the state folder.
+
+        Args:
+            unfinished_ca: The certificate (PEM) that an earlier run created for this cluster, or None.
+            remember: Stores the new certificate before any file is written, so that a later run can recognize the
+                files.
         """
         from hsmctl.cluster.io.ca_signing import create_ca, matching_key
 
-        self._check_software(choice)
+        self._check_software_ca_allowed(choice)
         key = Path(choice["key"])
         certificate = Path(choice["certificate"])
         if key.resolve().is_relative_to(self.connection.settings.state_folder.resolve()):
@@ -85,11 +96,11 @@ class NamedAuthorities(Service):
             )
         if unfinished_ca and key.is_file():
             if not certificate.exists():
-                key_pem = _read(choice["key"], _all_blocks).encode()
+                key_pem = _read_as_pem(choice["key"], _read_pem_blocks).encode()
                 matching_key(unfinished_ca.encode(), key_pem, self._passphrase(choice))
                 write_output(certificate, NEW_CA_FILE, unfinished_ca.encode())
                 return
-            if _read(choice["certificate"]) == unfinished_ca:
+            if _read_as_pem(choice["certificate"]) == unfinished_ca:
                 return
         check_outputs((key, NEW_CA_KEY))
         certificate_pem, encrypted_key = create_ca(
@@ -100,15 +111,16 @@ class NamedAuthorities(Service):
         write_output(certificate, NEW_CA_FILE, certificate_pem)
 
     def open(self, choice: CaChoice) -> Authority:
-        """The CA.
+        """Return the selected CA, ready to sign.
 
-        Raises:
-            Conflict: the CA's files cannot be read.
-            Denied: the context is protected and --accept-software-ca was not given.
-            UsageError: no CA is named.
+        Raises Conflict if the CA's files cannot be read.
+
+        Raises Denied if the context is protected and --accept-software-ca was not given.
+
+        Raises UsageError if no CA is selected.
         """
         if choice.get("ca") in _SOFTWARE:
-            self._check_software(choice)
+            self._check_software_ca_allowed(choice)
         if choice.get("ca") == "file" and Path(choice["key"]).is_file():  # a plan can be made without the key
             _check_encrypted(choice["key"])
         match choice.get("ca"):
@@ -117,7 +129,7 @@ class NamedAuthorities(Service):
             case "file" | "new":
                 return _FileAuthority(choice, self._passphrase, self.clock)
             case "token":
-                return self._on_token(choice)
+                return self._open_token_ca(choice)
             case "offline":
                 return _OfflineAuthority(choice)
         raise UsageError("no CA given", "a CA is needed to sign the CSR", _HINT)
@@ -133,18 +145,18 @@ class NamedAuthorities(Service):
         from hsmctl.cluster.io.ca_signing import matching_key
 
         if choice.get("ca") == "token":
-            self._on_token(choice).check()
+            self._open_token_ca(choice).check()
         if choice.get("ca") not in _SOFTWARE:
             return
-        self._check_software(choice)
+        self._check_software_ca_allowed(choice)
         if choice["ca"] == "new":
             self._passphrase(choice)
         else:
-            key = _read(choice["key"], _all_blocks).encode()
-            matching_key(_read(choice["certificate"], _chain).encode(), key, self._passphrase(choice))
+            key = _read_as_pem(choice["key"], _read_pem_blocks).encode()
+            matching_key(_read_as_pem(choice["certificate"], _read_chain).encode(), key, self._passphrase(choice))
 
     def secrets(self, choice: CaChoice) -> Iterator[StepSecret]:
-        """What opening the CA may prompt for."""
+        """Yield the PIN or passphrase that using the CA may prompt for, so that it can be asked in advance."""
         connection = self.connection
         if choice.get("ca") == "token":
             token = partial(connection.token, choice["token"])
@@ -156,16 +168,16 @@ class NamedAuthorities(Service):
             yield StepSecret(read=partial(self.check_usable, choice), is_new=_has_new_key(choice))
 
     def known_certificate(self, choice: CaChoice) -> str | None:
-        """The CA's certificate or chain, PEM, if it can be read without a login; else None."""
+        """Return the CA's certificate or chain in PEM if it can be read without a login; otherwise None."""
         if choice.get("ca") == "new":
             return None
         input_name = "anchor" if choice.get("ca") == "offline" else "certificate"
         if path := choice.get(input_name):
-            return _read(path, _chain)
+            return _read_as_pem(path, _read_chain)
         return None
 
     def words(self, choice: CaChoice) -> str:
-        """A description of the CA, such as `software CA /media/ca/ca.key`."""
+        """Return a description of the CA for people, such as `software CA /media/ca/ca.key`."""
         descriptions = {
             "context": "the context's CA",
             "file": f"software CA {choice.get('key')}",
@@ -175,11 +187,11 @@ class NamedAuthorities(Service):
         }
         return descriptions.get(choice.get("ca", ""), "no CA")
 
-    def _on_token(self, choice: CaChoice) -> TokenAuthority:
-        """A CA whose key is on a token; without a certificate file, the token holds the certificate too."""
+    def _open_token_ca(self, choice: CaChoice) -> TokenAuthority:
+        """Return a CA whose key is on a token; without a certificate file, the token holds the certificate too."""
         anchor = ""
         if "certificate" in choice:
-            anchor = _read(choice["certificate"], _chain)
+            anchor = _read_as_pem(choice["certificate"], _read_chain)
         return TokenAuthority(
             certificates=self.use(KeyCertificates),
             journal=self.journal,
@@ -191,7 +203,7 @@ class NamedAuthorities(Service):
     def _passphrase(self, choice: CaChoice) -> Secret:
         return passphrases(lambda prompt: self.connection.asked(prompt, None))(choice)
 
-    def _check_software(self, choice: CaChoice) -> None:
+    def _check_software_ca_allowed(self, choice: CaChoice) -> None:
         if self.context.protect and not choice.get("accepted"):
             raise Denied(
                 "a software CA",
@@ -209,46 +221,46 @@ class _FileAuthority:
         self._clock = clock
 
     def certificate(self) -> str:
-        """The CA's certificate, or its chain up to the root, PEM."""
-        return _read(self._choice["certificate"], _chain)
+        """Return the CA's certificate, or its chain up to the root, in PEM."""
+        return _read_as_pem(self._choice["certificate"], _read_chain)
 
     def sign(self, csr: str) -> str:
-        """The certificate for a CSR, PEM."""
+        """Sign the CSR, and return the certificate in PEM."""
         from hsmctl.cluster.io.ca_signing import sign_csr
 
-        key = _read(self._choice["key"], _all_blocks).encode()
+        key = _read_as_pem(self._choice["key"], _read_pem_blocks).encode()
         return sign_csr(csr, self.certificate().encode(), key, self._passphrase(self._choice), self._clock.now())
 
 
 class _OfflineAuthority:
-    """The certificate that an offline CA has already signed."""
+    """Stands in for an offline CA, which has already signed the CSR."""
 
     def __init__(self, choice: CaChoice) -> None:
         self._choice = choice
 
     def certificate(self) -> str:
-        """The trust anchor, PEM."""
-        return _read(self._choice["anchor"], _chain)
+        """Return the trust anchor in PEM."""
+        return _read_as_pem(self._choice["anchor"], _read_chain)
 
     def sign(self, csr: str) -> str:  # noqa: ARG002 - already signed; the caller compares it with the CSR
-        """The signed certificate, PEM."""
-        return _read(self._choice["signed"])
+        """Return the certificate that the offline CA signed, in PEM."""
+        return _read_as_pem(self._choice["signed"])
 
 
-def _chain(path: Path) -> str:
+def _read_chain(path: Path) -> str:
     return in_issuing_order(read_certificates(path))
 
 
-def _all_blocks(path: Path) -> str:
+def _read_pem_blocks(path: Path) -> str:
     return "".join(block.pem.decode() for block in pem_blocks(read_bytes(path), str(path)))
 
 
-def _read(path: str, read: Callable[[Path], str] = read_certificates) -> str:
-    """A PEM file as editors and Windows save it, or a DER certificate as PEM.
+def _read_as_pem(path: str, read: Callable[[Path], str] = read_certificates) -> str:
+    """Read a file with `read` and return PEM text; files saved on Windows and DER certificates work too.
 
-    Raises:
-        Conflict: the file cannot be read.
-        UsageError: it is damaged.
+    Raises Conflict if the file cannot be read.
+
+    Raises UsageError if it is damaged.
     """
     try:
         return read(Path(path))
@@ -257,7 +269,7 @@ def _read(path: str, read: Callable[[Path], str] = read_certificates) -> str:
 
 
 def lab_authority(connection: Connection) -> Authority | None:
-    """The lab's own customer CA; for an AWS cluster the operator names one when it is initialized."""
+    """Return the lab's own customer CA; None outside the lab, where the operator must name a CA."""
     certificate = connection.context.customer_ca
     if connection.context.conveniences.own_secrets and certificate:
         return SoftwareAuthority.in_lab(certificate.parent)

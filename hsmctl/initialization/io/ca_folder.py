@@ -1,6 +1,7 @@
-"""A certificate authority (CA) in a folder: an encrypted key and a certificate.
+"""Implements a certificate authority (CA) whose encrypted key and certificate are files in one folder.
 
-`ca_signing`, which imports `cryptography`, is imported only when something is signed or created.
+The lab, hsmctl's emulation of AWS and HSMs, uses it as the customer CA that signs its clusters' CSRs. `ca_signing`,
+which imports the slow `cryptography`, is imported only when something is signed or created.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ class SoftwareAuthority:
     """A CA whose key and certificate are files in a folder."""
 
     def __init__(self, folder: Path, passphrase: Callable[[], Secret], clock: Clock, new_name: str = "") -> None:
-        """Nothing is read until the CA is used.
+        """Set up the CA; nothing is read until it is used.
 
-        With `new_name` a missing CA is created on first use, with this common name.
+        Args:
+            new_name: If not empty, a missing CA is created on first use, with this common name.
         """
         self._folder = folder
         self._passphrase = passphrase
@@ -52,14 +54,13 @@ class SoftwareAuthority:
 
     @classmethod
     def in_lab(cls, folder: Path) -> Self:
-        """The lab's CA, created on first use; its passphrase is in a file next to it."""
+        """Return the lab's CA, which is created on first use; its passphrase is in a file in the same folder."""
         return cls(folder, lambda: _lab_passphrase(folder), SystemClock(), "hsmctl lab customer CA")
 
     def certificate(self) -> str:
-        """The CA's certificate, PEM: the cluster's trust anchor.
+        """Return the CA's certificate in PEM, which is the cluster's trust anchor.
 
-        Raises:
-            Conflict: the folder holds no CA.
+        Raises Conflict if the folder holds no CA.
         """
         return self._read(CERTIFICATE).decode()
 
@@ -77,7 +78,7 @@ class SoftwareAuthority:
         return sign_csr(csr, certificate, key, self._passphrase(), self._clock.now())
 
     def _read(self, name: str) -> bytes:
-        """Read a file of the CA."""
+        """Read a file of the CA, after creating the CA if it is missing and `new_name` was given."""
         if self._new_name and not (self._folder / CERTIFICATE).exists():
             if (self._folder / KEY).exists():  # left from an interrupted run, or its certificate was moved
                 set_aside(self._folder / KEY)
@@ -89,7 +90,7 @@ class SoftwareAuthority:
 
 
 def _lab_passphrase(folder: Path) -> Secret:
-    """The lab CA's passphrase, created on first use."""
+    """Return the lab CA's passphrase, generating it on first use."""
     path = folder / _LAB_PASSPHRASE
     if not path.exists():
         write_private(path, secrets.token_hex(16).encode())

@@ -1,6 +1,8 @@
-"""Verifies that a cluster's first HSM is genuine hardware (user guide, verify-hsm-identity).
+"""Verifies that a cluster's first HSM is genuine hardware (CloudHSM user guide, verify-hsm-identity).
 
-`certificate_chain`, which imports `cryptography`, is imported only when something is verified.
+Initialization does this before it signs the cluster's CSR. The HSM's certificate must chain to both AWS's root and the
+manufacturer's root, which the operator supplies as files, and the CSR must have the HSM's key. `certificate_chain`,
+which imports the slow `cryptography`, is imported only when something is verified.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ class HardwareVerifier:
     def check_roots(self) -> None:
         """Raise UsageError if a file with root certificates cannot be read."""
         for path in (self._aws_root, self._manufacturer_root):
-            _read(path)
+            _read_root_certificates(path)
 
     def verify(self, certificates: Certificates) -> tuple[Statement, ...]:
         """Verify both certificate chains and that the CSR's key is the HSM's; returns one sentence for each check.
@@ -45,8 +47,10 @@ class HardwareVerifier:
         hsm = parse_certificate("HSM certificate", certificates.hsm)
         aws = parse_certificate("AWS hardware certificate", certificates.aws_hardware)
         manufacturer = parse_certificate("manufacturer hardware certificate", certificates.manufacturer_hardware)
-        aws_root = issuing_root("AWS root", _read(self._aws_root), aws)
-        manufacturer_root = issuing_root("manufacturer root", _read(self._manufacturer_root), manufacturer)
+        aws_root = issuing_root("AWS root", _read_root_certificates(self._aws_root), aws)
+        manufacturer_root = issuing_root(
+            "manufacturer root", _read_root_certificates(self._manufacturer_root), manufacturer
+        )
         return (
             *verify_chain((aws_root, aws, hsm), moment),
             *verify_chain((manufacturer_root, manufacturer, hsm), moment),
@@ -54,8 +58,11 @@ class HardwareVerifier:
         )
 
 
-def _read(path: Path) -> list[bytes]:
-    """Read a file with root certificates; of a zip archive, as the manufacturer publishes it, all files."""
+def _read_root_certificates(path: Path) -> list[bytes]:
+    """Return the content of a root certificate file, or of each file in it if it is a zip archive.
+
+    The manufacturer publishes its roots as a zip archive.
+    """
     try:
         data = read_bytes(path)
         if not is_zipfile(BytesIO(data)):
@@ -74,7 +81,11 @@ class HardwareRoots(Service):
     """The root certificates of AWS and of the HSM's manufacturer."""
 
     def verifier(self, roots: Mapping[str, str]) -> HardwareVerifier | None:
-        """Verifies against the roots that are named, or against the context's; None without them."""
+        """Return a verifier for the root files in `roots`, or else the context's; None if neither has both.
+
+        Args:
+            roots: The paths under the keys `aws_root` and `manufacturer_root`.
+        """
         if "aws_root" in roots and "manufacturer_root" in roots:
             aws_root = Path(roots["aws_root"])
             manufacturer_root = Path(roots["manufacturer_root"])

@@ -1,4 +1,8 @@
-"""Tests whether a client host can open a connection to one HSM, which need not have a certificate yet."""
+"""Tests whether a client host can open a connection to one HSM, which need not have a certificate yet.
+
+Initialization does this just before it submits the cluster's certificate, so that no cluster is left initialized
+without a host that can activate it.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult, ProbeTarget
 
 
 class PortProbe(Service):
-    """Probes without a CA; the result is not stored for the cluster's status."""
+    """Tests one connection without a customer CA. Unlike `net probe`, it does not store the result."""
 
     def probe(self, host: str, target: ProbeTarget) -> ProbeResult:
         """Connect from the host: through its sshd, or with a command if that forwards no connections.

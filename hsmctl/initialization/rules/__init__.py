@@ -1,1 +1,1 @@
-"""Decisions and values of initialization: pure functions, standard library only."""
+"""The rules and plan steps of initialization: pure functions that use only the standard library."""

@@ -1,4 +1,8 @@
-"""The plan steps that activate a cluster. They name where a password is saved, and never contain one."""
+"""Defines the plan steps that activate a cluster, for `cluster activate` and `cluster up`.
+
+A step is only data, which the operation's journal stores; `initialization/activation.py` performs it. So a step never
+contains a password. It names the "sink", the place where the password is saved, such as `file:PATH`.
+"""
 
 from __future__ import annotations
 
@@ -21,30 +25,30 @@ class SavedPassword(Inputs):
     sink: str
     """Where the password is saved."""
     user: str = ""
-    """Whose it is, in the step that saves it."""
+    """The admin whose password it is; set only in the step that saves it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class AdminLogin(SavedPassword):
-    """An admin who logs in."""
+    """The inputs of the step that tests the login of the admin `name`."""
 
     name: str
 
 
 @dataclass(frozen=True, kw_only=True)
 class NewAdmin(AdminLogin):
-    """An admin whom the first one creates."""
+    """The inputs of the step in which the first admin creates the admin `name`."""
 
     admin_sink: str
     """Where the password of the first admin is saved."""
 
 
 def activation_steps(sink: str) -> tuple[Step, ...]:
-    """Set the first admin's password, which is in `sink`, wait until AWS reports that, and test the login."""
-    return _activating(sink), wait_cluster_step("active"), proving_step(FIRST_ADMIN, sink)
+    """Return the steps that set the first admin's password from `sink`, wait for ACTIVE, and test the login."""
+    return _activate_step(sink), wait_cluster_step("active"), proving_step(FIRST_ADMIN, sink)
 
 
-def _activating(sink: str) -> Step:
+def _activate_step(sink: str) -> Step:
     return Step(
         action=ClusterAction.ACTIVATE,
         says="set the first admin's password, which activates the cluster",
@@ -55,7 +59,7 @@ def _activating(sink: str) -> Step:
 
 
 def proving_step(name: str, sink: str) -> Step:
-    """Log an admin in once, with the password in `sink`."""
+    """Return the step that logs an admin in once, with the password in `sink`."""
     return Step(
         action=ClusterAction.PROVE_LOGIN,
         says=f"test the login of {name}",
@@ -65,7 +69,7 @@ def proving_step(name: str, sink: str) -> Step:
 
 
 def second_admin_step(name: str, admin_sink: str, sink: str) -> Step:
-    """Create the second admin."""
+    """Return the step that creates a second admin; `admin_sink` has the first admin's password."""
     return Step(
         action=ClusterAction.CREATE_ADMIN,
         says=f"create a second admin, {name}",

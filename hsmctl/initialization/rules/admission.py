@@ -1,4 +1,7 @@
-"""Whether the sources that a cluster's security group allows include a client."""
+"""Decides whether the sources that a cluster's security group allows include a given client host.
+
+`host_proofs.py` asks this while it checks a plan, when the cluster and its security group may not exist yet.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,15 @@ from ipaddress import ip_network
 
 
 def will_admit(sources: Collection[str], prefix: str, names: Collection[str] | None) -> bool | None:
-    """None if that is unknown.
+    """Return whether the allowed sources include the client; None if that cannot be decided.
 
-    `sources` are prefixes and the ids of groups, prefix lists, instances and interfaces. `prefix` has the client's
-    addresses, and `names` the ids of its groups, instance and interface; they are empty and None if unknown.
+    It cannot if a source covers only part of the client's range, is a prefix list, or needs data about the client that
+    is unknown.
+
+    Args:
+        sources: IP prefixes, and the ids of security groups, prefix lists, instances and interfaces.
+        prefix: The client's addresses as a prefix; empty if unknown.
+        names: The ids of the client's security groups, instance and interface; None if unknown.
     """
     prefixes = [source for source in sources if "/" in source]
     ids = [source for source in sources if "/" not in source]

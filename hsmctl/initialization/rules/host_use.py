@@ -1,4 +1,10 @@
-"""Whether a client host can be given to a cluster without taking it from another."""
+"""Decides whether a client host can be configured for a cluster without taking it away from another.
+
+`cluster up` asks this before it overwrites a host's Client SDK configuration. A `ClientState` is what was read from the
+host: one "component" for each configuration file, with an entry for each cluster. `own_tool` means that a configure
+tool of the SDK writes the file. An entry may have only HSM addresses and no cluster id, so addresses must be traced to
+clusters, including "parked" ones, whose HSMs are deleted for a time.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +20,11 @@ from hsmctl.host.rules.serving import hsm_addresses
 
 @dataclass(frozen=True, slots=True)
 class OtherUse:
-    """What a client host is configured for, besides one cluster."""
+    """The other clusters that a client host is configured for; false if there are none."""
 
     cluster_ids: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
-    """Those that it has without a cluster id."""
+    """The HSM addresses in entries that have no cluster id."""
 
     def __bool__(self) -> bool:
         return bool(self.cluster_ids or self.addresses)
@@ -28,7 +34,13 @@ class OtherUse:
 
 
 def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection[str] = ()) -> OtherUse:
-    """An entry with one of the cluster's addresses is its own, and so is one with nothing but `unused_addresses`."""
+    """Return what the host is configured for besides this cluster.
+
+    An entry without a cluster id counts as this cluster's if it has one of its addresses.
+
+    Args:
+        unused_addresses: Addresses that no cluster uses any more, which are ignored.
+    """
     own_addresses = hsm_addresses(cluster)
     ids = set()
     addresses = set()
@@ -44,14 +56,17 @@ def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection
 
 
 def names_cluster(state: ClientState, cluster: Cluster) -> bool:
-    """Whether cloudhsm-cli has an entry with the cluster's id, as after `configure-cli add-cluster`."""
+    """Return whether cloudhsm-cli has an entry with the cluster's id, as after `configure-cli add-cluster`."""
     configurations = [component.configuration for component in state.components if component.name == "cli"]
     entries = [entry for configuration in configurations if configuration for entry in configuration.clusters]
     return any(entry.cluster_id == cluster.cluster_id for entry in entries)
 
 
 def foreign_side_entries(state: ClientState, cluster: Cluster) -> list[ConfiguredCluster]:
-    """The entries of other clusters in files that no configure tool writes, as for CLOUDHSM_CONFIG_FILENAME."""
+    """Return other clusters' entries in files that no configure tool writes.
+
+    Such files are used through CLOUDHSM_CONFIG_FILENAME, for example.
+    """
     entries: list[ConfiguredCluster] = []
     for component in state.components:
         if not component.own_tool and component.configuration:
@@ -70,7 +85,11 @@ def _has_real_address(entry: ConfiguredCluster) -> bool:
 
 
 def sign_of_use(state: ClientState, cluster: Cluster, *, has_other_ca: bool) -> str:
-    """Why a host without `other_use` may still serve another cluster; empty if nothing suggests that."""
+    """Return why a host that `other_use` finds free may still serve another cluster; empty if nothing does.
+
+    Args:
+        has_other_ca: Whether the host has a CA certificate that is not this cluster's.
+    """
     entries: list[ConfiguredCluster] = []
     for component in state.components:
         if component.configuration is None:
@@ -85,13 +104,17 @@ def sign_of_use(state: ClientState, cluster: Cluster, *, has_other_ca: bool) -> 
 
 
 def other_clusters(cluster: Cluster, clusters: Iterable[Cluster]) -> list[Cluster]:
-    """The clusters besides this one that are not deleted."""
+    """Return the clusters other than this one that are not deleted."""
     others = (other for other in clusters if other.cluster_id != cluster.cluster_id)
     return existing_clusters(others)
 
 
 def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
-    """By the address of a deleted HSM, the id of the cluster that had it last, even if that is deleted too."""
+    """Map each deleted HSM's address to the cluster that had it last, even if that cluster is deleted too.
+
+    Args:
+        operations: The changes that hsmctl has run, from its journal.
+    """
     owners = {}
     for operation in operations:
         if operation.plan.region != region:
@@ -102,7 +125,7 @@ def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
 
 
 def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: Sequence[Cluster]) -> set[str]:
-    """The addresses of deleted HSMs that no other cluster has now, or asks for when it returns from parking."""
+    """Return the addresses of deleted HSMs that no other cluster has now or will ask for after parking."""
     other_ids = {other.cluster_id for other in others}
     addresses = {
         address for address, owner in last_owners(operations, cluster.region).items() if owner not in other_ids
@@ -111,9 +134,10 @@ def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: 
 
 
 def is_only_one_it_can_mean(use: OtherUse, cluster: Cluster, others: Sequence[Cluster]) -> bool:
-    """Whether outdated addresses on a host that trusts the cluster's CA can only be those of this cluster.
+    """Return whether outdated addresses on a host that trusts the cluster's CA must be this cluster's.
 
-    That is so for a cluster without HSMs, if no other has these addresses or is without HSMs too.
+    That is so for an ACTIVE cluster that has no HSMs and was not restored, if every other cluster has HSMs and none has
+    these addresses.
     """
     if cluster.state is not ClusterState.ACTIVE or cluster.hsms or cluster.source_backup_id or use.cluster_ids:
         return False

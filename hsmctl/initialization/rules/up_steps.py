@@ -1,7 +1,11 @@
-"""The steps of `cluster up`: what is left between a cluster as it is, or none, and one that applications can use.
+"""Lists the steps that `cluster up` still has to take to make a cluster usable by applications.
 
-Passwords are saved before anything is bought, and the client host is ready before the cluster is initialized, because
-from then until its activation anyone who reaches the HSM can take it over.
+`up_steps` compares the cluster as it is, or a placeholder if it does not exist, with the `UpTarget` that
+`cluster_up.py` built. The steps are only data; `up_playbook.py` performs them. The classes derived from `Inputs` are
+the steps' arguments, which the operation's journal stores.
+
+Passwords are saved before anything is bought. The client host is ready before the cluster is initialized, because from
+then until its activation anyone who reaches the HSM can take it over.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ from hsmctl.host.rules.user import Role
 from hsmctl.initialization.rules.activation_steps import activation_steps, proving_step
 
 NOUN = "cluster up"
-"""The name of the playbook of these plans."""
+"""The name under which these plans are stored, and by which the code that runs them is found."""
 
 _UNSIGNED = (ClusterState.CREATE_IN_PROGRESS, ClusterState.UNINITIALIZED)
 _INACTIVE = (*_UNSIGNED, ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
@@ -62,10 +66,11 @@ class PlannedUser(Inputs):
     name: str
     role: Role
     sink: str
-    """The place of its password; empty if that is typed."""
+    """Where the user's password is saved; empty if the operator types it."""
     kept: str = ""
-    """What the plan says about its password."""
+    """The plan's line that says where the password comes from or is saved."""
     host: str = ""
+    """The client host on which cloudhsm-cli creates the user."""
     cluster: str = ""
     """The cluster's id, or its name if the plan creates it."""
 
@@ -76,9 +81,9 @@ class ClientInputs(Inputs):
 
     host: str
     pem: str | None = None
-    """The cluster's CA, if it is not the one that this operation's signature stores."""
+    """The certificate of the cluster's CA; None to use the one that this operation's signing step stores."""
     anchor_sha256: str | None = None
-    """The fingerprint that was confirmed."""
+    """The fingerprint of the CA's certificate that the operator confirmed with the plan."""
     switch: str | None = None
     """The reason for taking the host from another cluster."""
 
@@ -92,7 +97,7 @@ class Admission(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class Ending(Inputs):
-    """The inputs of the last step."""
+    """The inputs of the last step, which is the sync check or the export of the CSR."""
 
     request: str = ""
     """A digest of the options, which tells whether a second run asks for the same."""
@@ -110,36 +115,41 @@ class UpTarget:
     new: NewCluster
     """Used if the cluster does not exist."""
     authority: Mapping[str, str]
+    """The selected CA; the key `ca` is its kind."""
     authority_words: str
+    """A description of the CA for the plan's text."""
     identity: Mapping[str, str] = field(default_factory=dict)
+    """The root certificates for verifying the hardware or, under `skip`, the reason not to verify it."""
     admin: PlannedUser
     users: tuple[PlannedUser, ...] = ()
     """The users besides the first admin that the cluster may lack."""
     client: ClientInputs
+    """The main client host, which activates the cluster and creates its users."""
     client_is_ready: bool = False
     other_clients: tuple[ClientInputs, ...] = ()
     """The other hosts that need the cluster's addresses or its CA."""
     old_addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """By zone, the addresses from before the cluster was parked, which new HSMs ask for."""
+    """By zone, the addresses of the HSMs that were deleted when the cluster was parked; new HSMs ask for them."""
     avoided_zones: tuple[str, ...] = ()
     peers: tuple[str, ...] = ()
     """The prefixes and security groups to allow in the cluster's security group."""
     ending: Ending = field(default_factory=Ending)
     later: LaterOptions = field(default_factory=LaterOptions)
+    """The options that a plan which stops for an offline CA stores for its continuation."""
 
 
 def planned_cluster(region: str, subnets: Mapping[str, str]) -> Cluster:
-    """Return a cluster that does not exist yet; `subnets` are by zone."""
+    """Return a placeholder, without an id, for a cluster that does not exist yet; `subnets` are by zone."""
     return Cluster(cluster_id="", state=ClusterState.CREATE_IN_PROGRESS, region=region, subnets=subnets)
 
 
 def needs_signature(cluster: Cluster) -> bool:
-    """Return whether it is still to be initialized; a restored cluster never is."""
+    """Return whether the cluster is still to be initialized; a restored cluster never is."""
     return cluster.state in _UNSIGNED and not cluster.source_backup_id
 
 
 def needs_activation(cluster: Cluster) -> bool:
-    """Return whether its first admin has no password yet."""
+    """Return whether the cluster's first admin has no password yet."""
     return cluster.state in _INACTIVE and not cluster.source_backup_id
 
 
@@ -227,7 +237,7 @@ def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
 
 
 def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> Iterator[Step]:
-    """Create the first HSM if there is none, and wait for HSMs that somebody has begun."""
+    """Yield the steps that create the first HSM if there is none, and wait for HSMs already being created."""
     states: frozenset[ClusterState] = frozenset()
     if needs_signature(cluster):
         states = frozenset({ClusterState.UNINITIALIZED})
@@ -297,7 +307,7 @@ def stages(steps: tuple[Step, ...]) -> dict[str, list[int]]:
 
 
 def has_addresses(state: ClientState, cluster: Cluster) -> bool:
-    """Return whether every component on a client host names exactly the HSMs of the cluster."""
+    """Return whether each configuration that the SDK's tools manage on a host lists exactly the cluster's HSMs."""
     addresses_of_hsms = [{hsm.address, hsm.address6} for hsm in cluster.hsms]
     all_addresses = set().union(*addresses_of_hsms)
     for component in state.components:
