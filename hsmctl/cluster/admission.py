@@ -1,4 +1,9 @@
-"""Chooses the rules that admit a client host to a cluster's security group."""
+"""Chooses the inbound rules that a cluster's security group needs to let a client host connect.
+
+A *peer* is what one rule allows: a CIDR prefix or the id of a security group. A host's *origins* are the network
+interfaces or prefixes that it connects from; they are looked up in EC2 from the host's `source` setting. This module
+only reads; plans such as that of `client add` add the rules.
+"""
 
 from __future__ import annotations
 
@@ -11,39 +16,43 @@ from hsmctl.connection import Service
 
 
 class Admissions(Service):
-    """The client hosts of the context, as security groups see them."""
+    """Looks up where the configured client hosts connect from, and which rules they lack."""
 
     def origins(self, host: str) -> tuple[Origin, ...]:
-        """Where a host connects from; empty if it has no `source`, or that is not in this account and region."""
+        """Return the network interfaces or prefixes that a client host connects from.
+
+        The result is empty if the host has no `source` setting, or if that source is not in this account and region.
+        """
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         if not source:
             return ()
         return self.use(AwsClusterGroups).origins(self.account.region, source)
 
     def peers_of(self, cluster: Cluster, host: str) -> tuple[str, ...] | None:
-        """The narrowest lasting rules that a host still needs; None if its origin is unknown.
+        """Return the narrowest peers that must still be allowed for a host to reach the cluster.
 
-        The cluster may be one that does not exist yet.
+        The result is empty if existing rules already admit the host, and None if the host's origin is unknown. The
+        cluster may be a planned one that does not exist yet.
         """
         origins = self.origins(host)
         if not origins:
             return None
         allowed_peers = [rule.peer for rule in self.use(AwsClusterGroups).inbound(cluster)]
         missing = [origin for origin in origins if not is_admitted(origin, allowed_peers)]
-        return tuple(dict.fromkeys(self._narrowest(cluster, origin, origins) for origin in missing))
+        return tuple(dict.fromkeys(self._narrowest_peer(cluster, origin, origins) for origin in missing))
 
-    def _narrowest(self, cluster: Cluster, origin: Origin, host_origins: Sequence[Origin]) -> str:
-        """A security group that only this host has, else its address.
+    def _narrowest_peer(self, cluster: Cluster, origin: Origin, host_origins: Sequence[Origin]) -> str:
+        """Return a security group of which this host is the only member, or else the origin's prefix.
 
-        Such a group admits nobody else, and still fits when the instance is replaced. Between VPCs, a reference to a
-        group works only over some links, and an address over all.
+        Such a group admits nobody else, and still fits when the instance is replaced. A host in another VPC always gets
+        its prefix, because a reference to a group works only over some kinds of links between VPCs.
         """
         if origin.vpc_id != cluster.vpc_id:
             return origin.prefix
-        own_interfaces = {own.interface_id for own in host_origins}
+        host_interfaces = {host_origin.interface_id for host_origin in host_origins}
         for group in origin.groups:
             if group == origin.default_group:
                 continue
-            if own_interfaces.issuperset(self.use(AwsClusterGroups).interface_ids(cluster.region, group)):
+            if host_interfaces.issuperset(self.use(AwsClusterGroups).interface_ids(cluster.region, group)):
                 return group
         return origin.prefix

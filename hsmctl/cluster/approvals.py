@@ -1,9 +1,15 @@
-"""Collecting approvals for a change: create a token, write the bundle, wait for the signatures.
+"""Collects quorum approvals for a change: creates a token, writes a bundle and waits for signatures.
+
+A *bundle* is a file with the HSM's quorum token and a description of the change. Approvers add their signatures to it
+with `quorum sign`. The step that makes the change calls `Approvals.collect`, and passes the signed token to
+cloudhsm-cli.
 
 A token is valid for one operation, for ten minutes, and only in the session that created it. So asking, waiting and
 running the change happen in one session. If a token expires first, a new one is created and everyone signs again.
 
-cloudhsm-cli does not show a registered key. So a signature by another key would only be refused when the change runs.
+cloudhsm-cli does not show which key a user has registered, so a signature by another key would only be refused when the
+change runs. To detect that earlier, hsmctl keeps the fingerprints of registered keys in its journal and copies them
+into the bundle.
 """
 
 from __future__ import annotations
@@ -36,17 +42,20 @@ _POLL_SECONDS = 1.0
 
 
 def registration(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
-    """What the journal keeps of a registration."""
+    """Return the step results that record an approver's newly registered key in the journal."""
     return {"approver": user, "approval_key": fingerprint(public_key), "cluster_id": cluster_id}
 
 
 def enrolment(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
-    """What the journal keeps of a new MFA key."""
+    """Return the step results that record a user's new MFA key in the journal."""
     return {"user": user, "mfa_key": fingerprint(public_key), "cluster_id": cluster_id}
 
 
 def registered_keys(journal: Journal, cluster_id: str) -> dict[str, str]:
-    """The fingerprint of the last key of each user, who has one for both approvals and MFA."""
+    """Return, by user name, the fingerprint of the key that the journal last recorded for the user.
+
+    A user has one key for both approvals and MFA.
+    """
     fingerprints = {}
     for record in journal.records():
         results = record.get("found")
@@ -62,7 +71,10 @@ def registered_keys(journal: Journal, cluster_id: str) -> dict[str, str]:
 
 
 def fingerprint(public_key: str) -> str:
-    """The SHA-256 of a public key in PEM, as `openssl pkey -pubin -outform der | sha256sum` prints it."""
+    """Return the SHA-256 of a PEM public key in hex, or an empty string if its base64 is invalid.
+
+    It is the value that `openssl pkey -pubin -outform der | sha256sum` prints.
+    """
     lines = [line.strip() for line in public_key.splitlines() if line.strip() and not line.startswith("-----")]
     try:
         return hashlib.sha256(base64.b64decode("".join(lines), validate=True)).hexdigest()
@@ -76,8 +88,11 @@ class ApprovalRequest:
 
     cluster_id: str
     service: str
+    """The quorum service that protects the change, as cloudhsm-cli names it."""
     says: str
+    """The description of the change that approvers and error messages show."""
     asked_by: str
+    """The name of the HSM user who makes the change."""
     path: str
     """The path of the bundle; empty if none was given."""
     key_reference: str = ""
@@ -85,18 +100,22 @@ class ApprovalRequest:
 
 
 class Approvals(Service):
-    """Collects approvals."""
+    """Obtains a quorum token with enough signatures for one change."""
 
     def collect(
         self, session: CliSession, request: ApprovalRequest, needed: int, approvers: Sequence[str]
     ) -> Generator[str, None, Approval | None]:
-        """The approval by so many of these approvers; None if none is needed.
+        """Wait for enough signatures, yielding progress texts, and return the signed token.
 
-        On a host without the interactive mode of cloudhsm-cli it is empty, and its command says what to type instead.
+        Returns None if no approval is needed. On a host without the interactive mode of cloudhsm-cli, the approval is
+        empty, and the command that gets it tells the operator what to type instead.
 
-        Raises:
-            Denied: approvals are needed and no bundle file is given.
-            Unreachable: there were not enough signatures in time.
+        Raises Denied if approvals are needed and the request names no bundle file, and Unreachable if there were not
+        enough signatures in time.
+
+        Args:
+            needed: The number of signatures that the quorum requires.
+            approvers: The names of the users who may sign.
         """
         if not needed:
             return None
@@ -168,7 +187,7 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
     if request.key_reference:
         return session.new_token(request.service, request.key_reference)
     tokens = session.tokens()
-    if any(_is_for(request, token) for token in tokens or ()):
+    if any(_token_matches_request(request, token) for token in tokens or ()):
         session.delete_tokens(everybody=False)
     try:
         return session.new_token(request.service)
@@ -190,20 +209,20 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
 
 
 def _lifetime(tokens: Sequence[QuorumToken], request: ApprovalRequest) -> timedelta:
-    """The lifetime of the token, from the list of open tokens if it contains that."""
-    lifetimes = [token.seconds for token in tokens if _is_for(request, token) and token.seconds]
+    """Return the token's lifetime as the list of open tokens shows it, or else the default."""
+    lifetimes = [token.seconds for token in tokens if _token_matches_request(request, token) and token.seconds]
     if lifetimes:
         return timedelta(seconds=min(lifetimes))
     return TOKEN_LIFE
 
 
-def _is_for(request: ApprovalRequest, token: QuorumToken) -> bool:
-    """Whether a token was created by the same admin for the same service."""
+def _token_matches_request(request: ApprovalRequest, token: QuorumToken) -> bool:
+    """Return whether a token was created by the request's user for the request's service."""
     return (token.user, token.service) == (request.asked_by.lower(), request.service)
 
 
 def _progress_text(bundle: ApprovalBundle, time_left: timedelta) -> str:
-    """The signers and the time that is left, in a text that changes once a minute."""
+    """Describe who has signed and how much time is left, in a text that changes once a minute."""
     signed = f"{len(bundle.signers)} of {bundle.needs} signed"
     if bundle.signers:
         signed += f" ({', '.join(bundle.signers)})"

@@ -1,7 +1,11 @@
-"""Reads audit logs of any size at a small cost, newest entries first.
+"""Reads the HSMs' audit logs from CloudWatch Logs, newest entries first, at a bounded cost.
 
-A small log is read whole. Of a large one, CloudWatch Logs returns the newest entries, those that the caller searches
-for, and all of the opcodes that are rare in it. What has arrived by the deadline is kept.
+A caller describes the period and what it is looking for in a `LogRequest`. It gets one `HsmLog` for each log stream
+(each HSM has one), which also records what was left out.
+
+A small log is read whole. Of a large one, only three parts are fetched: the newest entries, those that the caller
+searches for, and all entries of the opcodes that are rare in it. What has arrived by the deadline is kept. An entry's
+*actor* is the user who sent the command; usually only an earlier login entry names that user.
 """
 
 from __future__ import annotations
@@ -30,11 +34,13 @@ LARGE_LOG = 250_000
 _LARGEST_PAGE = 10_000
 _FREQUENT_ROUTINE = 25
 _FREQUENT_OTHER = 1_000
-"""After so many entries of an opcode, its older ones are left out."""
+"""After this many entries of an opcode, its older ones are left out. Opcodes that applications log with every request
+have the lower limit `_FREQUENT_ROUTINE`."""
 _FILTERED_PAGES = 16
 _LOGIN_SEARCHES = 10
 _LOGINS_PER_SEARCH = 50
-_SPARE_PART = 0.1
+_RESERVED_TIME_FRACTION = 0.1
+"""The fraction of the remaining time that `reading_deadline` reserves for the caller."""
 _LONGEST_SESSION = timedelta(hours=24)
 """How long before a command its login is looked for."""
 
@@ -49,16 +55,20 @@ class LogRequest:
     whole_up_to: int = SMALL_LOG
     """A log with at most so many entries in the period is read whole."""
     searches: Sequence[LogSearch] = ()
-    """What is needed of a larger log even if its opcode is frequent."""
+    """Searches for entries that the caller needs from a large log even if their opcode is frequent."""
     names_actors: bool = False
     """Whether to find the user behind each command."""
 
 
 class AuditLogs(Service):
-    """The audit logs of HSMs."""
+    """Reads the audit log streams of a cluster in parallel."""
 
     def read(self, request: LogRequest, streams: Sequence[str], deadline: float | None = None) -> dict[str, HsmLog]:
-        """Read these streams at the same time, until a monotonic `deadline`. A failure is part of the result."""
+        """Return the log of each stream, by stream name. A failure is stored in that log's `error`.
+
+        Args:
+            deadline: When to stop waiting, on the monotonic clock; None sets no deadline of its own.
+        """
         readers = {stream: _StreamReader(self.use(AwsAuditLog), request, stream) for stream in sorted(streams)}
         outcomes = each(tuple(readers), lambda stream: readers[stream].read(), clock=self.clock, deadline=deadline)
         errors = {stream: outcome.error for stream, outcome in outcomes if isinstance(outcome, Failed)}
@@ -73,11 +83,15 @@ class AuditLogs(Service):
 
 def shortly_before(deadline: float, clock: Clock) -> float:
     """Return when to stop reading, so that a caller with this monotonic deadline still gets what has arrived."""
-    return deadline - _SPARE_PART * max(0.0, deadline - clock.monotonic())
+    return deadline - _RESERVED_TIME_FRACTION * max(0.0, deadline - clock.monotonic())
 
 
 class _StreamReader:
-    """Reads one stream. Another thread may take `log` at any time."""
+    """Reads one log stream into `log`, which another thread may take at any time.
+
+    `has_read_period` becomes true once the entries are fetched, even if the search for actors fails afterwards. The
+    caller sets `is_abandoned` to prevent further requests.
+    """
 
     def __init__(self, aws: AwsAuditLog, request: LogRequest, stream: str) -> None:
         self._aws = aws
@@ -96,13 +110,16 @@ class _StreamReader:
         cut_at = self._read_unfiltered()
         if cut_at:
             self._read_matches(cut_at)
-            self._read_rare(cut_at)
+            self._read_rare_opcodes(cut_at)
         self.has_read_period = True
         if self._request.names_actors:
             self._name_actors()
 
     def _read_unfiltered(self) -> datetime | None:
-        """Read the newest entries, and all others if they are few. Returns the time before which some are unread."""
+        """Read the newest entries, and all older ones too if there are few.
+
+        Returns the time before which entries are still unread, or None if the whole period was read.
+        """
         request = self._request
         cut_at = self._read_page(request.until, PAGE)
         if cut_at is None:
@@ -116,24 +133,26 @@ class _StreamReader:
                     return None
         if entries := self.log.entries:
             self.log = replace(self.log, entries=[replace(entries[0], follows_unread=True), *entries[1:]])
-        if oldest:  # it shows since when the HSM exists
+        if oldest:  # the oldest entry shows since when the HSM exists
             self._add([oldest])
         return cut_at
 
-    def _read_page(self, until: datetime, most: int) -> datetime | None:
-        page = self._fetch(self._request.since, until, EVERYTHING, most)
+    def _read_page(self, until: datetime, max_entries: int) -> datetime | None:
+        """Read about `max_entries` entries back from `until`; return where that stopped, or None at the end."""
+        page = self._fetch(self._request.since, until, EVERYTHING, max_entries)
         self._add(page.entries, page.unreadable)
         self.log = replace(self.log, filtered_before=page.cut_at)
         return page.cut_at
 
     def _read_matches(self, cut_at: datetime) -> None:
+        """Run the caller's searches on the unread part of the log, before `cut_at`."""
         for search in self._request.searches:
             matches = self._fetch(self._request.since, cut_at, search, PAGE)
             self._add_filtered(matches)
             if matches.cut_at:
                 self.log = replace(self.log, has_too_many_matches=True)
 
-    def _read_rare(self, cut_at: datetime) -> None:
+    def _read_rare_opcodes(self, cut_at: datetime) -> None:
         """Go back page by page, and let CloudWatch Logs leave out each opcode that has turned out to be frequent."""
         for _ in range(_FILTERED_PAGES):
             left_out = {**dict.fromkeys(self._frequent_opcodes(), cut_at), **self.log.left_out}
@@ -151,9 +170,12 @@ class _StreamReader:
                 yield opcode
 
     def _name_actors(self) -> None:
-        """Name the actors from the logins that were read, and search for those of the newest alarms."""
+        """Fill in the actors from the logins that were read, and search for more logins where needed.
+
+        Only the actors of the newest entries with an `ALARMING` opcode, such as a deletion of a user, are searched for.
+        """
         logins_since = self.log.left_out.get(LOGIN, self._request.since)
-        self._take_actors(with_actors(entry for entry in self.log.entries if entry.at >= logins_since))
+        self._copy_actors(with_actors(entry for entry in self.log.entries if entry.at >= logins_since))
         if self.log.entries and self.log.entries[0].sequence == 0 and not self.log.filtered_before:
             return  # the whole log was read
         unnamed = [
@@ -164,11 +186,14 @@ class _StreamReader:
             if not unnamed:
                 return
             named = self._search_logins(unnamed[-1], unnamed)
-            self._take_actors(named)
+            self._copy_actors(named)
             unnamed = [entry for entry in unnamed if entry not in named]
 
     def _search_logins(self, wanted: AuditEntry, unnamed: Sequence[AuditEntry]) -> set[AuditEntry]:
-        """Return the `wanted` entry, and the other unnamed ones that the same logins cover, with their actors."""
+        """Fetch the logins before the `wanted` entry, and return that entry with its actor, if found.
+
+        The result also has those `unnamed` entries (entries without an actor) that the same logins cover.
+        """
         since = wanted.at - _LONGEST_SESSION
         of_application, of_session = login_searches(wanted)
         related = [entry for entry in unnamed if application_of(entry) == application_of(wanted)]
@@ -180,10 +205,10 @@ class _StreamReader:
         in_order = sorted({*covered, *logins.entries}, key=_position)
         return {entry for entry in with_actors(in_order) if entry in covered}
 
-    def _fetch(self, since: datetime, until: datetime, search: LogSearch, most: int) -> AuditLogEntries:
+    def _fetch(self, since: datetime, until: datetime, search: LogSearch, max_entries: int) -> AuditLogEntries:
         if self.is_abandoned:
             raise Unreachable(f"audit log of {self._stream}", "nobody waits for it any longer")
-        return self._aws.entries(self._request.cluster_id, self._stream, since, until, search=search, most=most)
+        return self._aws.entries(self._request.cluster_id, self._stream, since, until, search=search, most=max_entries)
 
     def _add(self, entries: Iterable[AuditEntry], unreadable: int = 0) -> None:
         """Add entries to `log`. Pages overlap at their ends; an entry that was read before stays as it is."""
@@ -191,10 +216,11 @@ class _StreamReader:
         self.log = replace(self.log, entries=in_order, unreadable=self.log.unreadable + unreadable)
 
     def _add_filtered(self, page: AuditLogEntries) -> None:
+        """Add the matches of a search, marked so that the entries between them do not count as lost."""
         self._add((replace(entry, follows_unread=True) for entry in page.entries), page.unreadable)
 
-    def _take_actors(self, entries: Iterable[AuditEntry]) -> None:
-        """Give the entries of `log` the actors of these."""
+    def _copy_actors(self, entries: Iterable[AuditEntry]) -> None:
+        """Copy the actors of these entries to the same entries in `log`."""
         named = {entry: entry for entry in entries if entry.actor}
         self.log = replace(self.log, entries=[named.get(entry, entry) for entry in self.log.entries])
 

@@ -1,4 +1,10 @@
-"""Lists and checks backups, and plans and runs their changes."""
+"""The service behind the `backup` commands: lists and checks backups, and plans and runs changes.
+
+Each `plan_…` method changes nothing. It returns a `Plan`, a list of steps and preconditions that the operator confirms.
+`playbook` then supplies the methods that perform the steps; the `_find_…` methods among them tell, after an
+interruption, whether a step has already happened. A *drill* is a restore test (`backup drill`), whose result is kept in
+the journal.
+"""
 
 from __future__ import annotations
 
@@ -46,24 +52,30 @@ class BackupDetails:
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Copy(BackupInputs):
+class _CopyInputs(BackupInputs):
+    """The step inputs for copying a backup to `region`."""
+
     region: str
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Retention(BackupInputs):
+class _RetentionInputs(BackupInputs):
+    """The step inputs for exempting a backup from the retention policy, or ending the exemption."""
+
     for_ever: str
     """`true` or `false`."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Sharing(BackupInputs):
+class _SharingInputs(BackupInputs):
+    """The step inputs for sharing a backup; `accounts` replaces the previous list, and may be empty."""
+
     arn: str
     accounts: tuple[str, ...]
 
 
 class Backups(Service):
-    """The backups of one region."""
+    """Reads and changes the backups of one region."""
 
     def list(self, cluster_id: str | None = None, *, shared: bool = False) -> tuple[Backup, ...]:
         """Return the backups of a cluster, of the region, or shared by other accounts; newest first."""
@@ -94,7 +106,7 @@ class Backups(Service):
         accounts: tuple[str, ...] = ()
         if backup.arn:
             accounts = shared_with(self.use(AwsBackups).policy(backup.arn))
-        return BackupDetails(backup=backup, shared_with=accounts, deletable=self._deletable(backup))
+        return BackupDetails(backup=backup, shared_with=accounts, deletable=self._check_deletable(backup))
 
     def check(self, clusters: Sequence[Cluster], max_age: timedelta) -> tuple[BackupAge, ...]:
         """Compare the age of each cluster's newest READY backup with `max_age`."""
@@ -122,14 +134,13 @@ class Backups(Service):
         return tuple(dict.fromkeys(str(drill) for drill in failed_drills if drill))
 
     def plan_copy(self, backup: Backup, region: str) -> Plan:
-        """Copy the backup to another region and wait until the copy is READY.
+        """Plan to copy the backup to another region and wait until the copy is READY.
 
-        Raises:
-            UsageError: the backup is already in that region.
+        Raises UsageError if the backup is already in that region.
         """
         if region == self.plane.region:
             raise UsageError(f"copy to {region}", "the backup is already in this region", "choose another region")
-        inputs = _Copy(backup=backup.backup_id, region=region).stored()
+        inputs = _CopyInputs(backup=backup.backup_id, region=region).stored()
         steps = (
             Step(
                 action=BackupAction.COPY_BACKUP,
@@ -152,16 +163,16 @@ class Backups(Service):
         return self._plan(f"copy {backup.backup_id} to {region}", backup, steps, is_ready(backup), warnings=warnings)
 
     def plan_delete(self, backup: Backup) -> Plan:
-        """Delete the backup; it can be undeleted for 7 days."""
+        """Plan to delete the backup; it can be undeleted for 7 days."""
         step = _step(
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
-        step = replace(step, preconditions=(self._deletable(backup),), undo_days=7)
+        step = replace(step, preconditions=(self._check_deletable(backup),), undo_days=7)
         warning = "to cancel the deletion: " + Command("backup undelete", backup.backup_id, cluster=None)
         return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=(warning,))
 
     def plan_restore(self, backup: Backup) -> Plan:
-        """Cancel the backup's pending deletion."""
+        """Plan to cancel the backup's pending deletion. This creates no cluster."""
         fix: str = Command("backup list", cluster=SAME_CLUSTER)
         if backup.state is BackupState.READY:
             fix = "to restore it into a new cluster: " + Command(
@@ -192,7 +203,7 @@ class Backups(Service):
             how_long = "to its retention policy"
         says = f"{verb} {backup.backup_id} {how_long}"
         step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
-        step = replace(step, inputs=_Retention(backup=backup.backup_id, for_ever=str(for_ever).lower()).stored())
+        step = replace(step, inputs=_RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower()).stored())
         return self._plan(f"{verb} {backup.backup_id}", backup, (step,))
 
     def plan_share(self, backup: Backup, accounts: Sequence[str]) -> Plan:
@@ -232,30 +243,31 @@ class Backups(Service):
         return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings)
 
     def playbook(self) -> Playbook:
-        """Return how plans about backups are run."""
+        """Return the runners for the steps of backup plans, and the function that rechecks a deletion."""
         runners: dict[str, Runner] = {
             BackupAction.COPY_BACKUP: Runner(
-                self._copy, self._find_copy, self._known_copies, late=self.connection.grace_time
+                self._copy, self._find_copy, self._record_existing_copies, late=self.connection.grace_time
             ),
             BackupAction.WAIT_COPY: Runner(self._wait_copy),
             BackupAction.DELETE_BACKUP: Runner(self._delete, self._find_deletion),
             BackupAction.RESTORE_BACKUP: Runner(self._restore, self._find_restoration),
-            # It sets a value, so it can be repeated without looking first.
+            # This step sets a value, so it can be repeated without checking whether it has happened.
             BackupAction.RETAIN_BACKUP: Runner(self._retain, lambda *_: None),
             BackupAction.SHARE_BACKUP: Runner(self._share, self._find_policy_deletion),
         }
-        return Playbook(runners, {CAN_BE_DELETED: self._read_deletable})
+        return Playbook(runners, {CAN_BE_DELETED: self._recheck_deletable})
 
     def _copies(self, step: Step) -> Sequence[Backup]:
-        inputs = _Copy.of(step.inputs)
+        inputs = _CopyInputs.of(step.inputs)
         return self.use(AwsBackups).copies(inputs.backup, inputs.region)
 
-    def _known_copies(self, step: Step, _: StepResults) -> StepResults:
+    def _record_existing_copies(self, step: Step, _: StepResults) -> StepResults:
+        """Record the ids of the existing copies, so that the new copy can be recognized later."""
         return {"known_copies": " ".join(copy.backup_id for copy in self._copies(step))}
 
     def _copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        known_copies = self._known_copies(step, results)
-        inputs = _Copy.of(step.inputs)
+        known_copies = self._record_existing_copies(step, results)
+        inputs = _CopyInputs.of(step.inputs)
         yield "calling CopyBackupToRegion"
         self.use(AwsBackups).copy(inputs.backup, inputs.region)
         return known_copies
@@ -278,14 +290,14 @@ class Backups(Service):
             Conflict: the copy failed; AWS then shows it as DELETED (user guide, copy-backup-to-region).
         """
 
-        def look() -> Backup | None:
+        def read_copy() -> Backup | None:
             copy = self._new_copy(step, results)
             if copy is not None and copy.state is BackupState.DELETED:
                 raise Conflict(f"the copy {copy.backup_id} failed", "AWS shows it as DELETED", "start the copy again")
             return copy
 
         copy = yield from until(
-            look,
+            read_copy,
             _is_ready_copy,
             _copy_progress,
             clock=self.clock,
@@ -302,6 +314,7 @@ class Backups(Service):
         return {}
 
     def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
+        """Return empty results if the backup is deleted or pending deletion, and None if it is not."""
         deleted_states = (BackupState.PENDING_DELETION, BackupState.DELETED)
         backup = self.show(BackupInputs.of(step.inputs).backup)
         if backup.state in deleted_states:
@@ -314,6 +327,7 @@ class Backups(Service):
         return {}
 
     def _find_restoration(self, step: Step, _: StepResults) -> StepResults | None:
+        """Return empty results if the backup is READY again, and None if it is not."""
         backup = self.show(BackupInputs.of(step.inputs).backup)
         if backup.state is BackupState.READY:
             return {}
@@ -321,12 +335,12 @@ class Backups(Service):
 
     def _retain(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling ModifyBackupAttributes"
-        retention = _Retention.of(step.inputs)
+        retention = _RetentionInputs.of(step.inputs)
         self.use(AwsBackups).retain(retention.backup, for_ever=retention.for_ever == "true")
         return {}
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        sharing = _Sharing.of(step.inputs)
+        sharing = _SharingInputs.of(step.inputs)
         if sharing.accounts:
             yield "calling PutResourcePolicy"
             self.use(AwsBackups).share(sharing.arn, sharing_policy(sharing.arn, sharing.accounts))
@@ -337,15 +351,15 @@ class Backups(Service):
 
     def _find_policy_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         """Report the step as done if the policy was to be deleted and is gone. Setting one can be repeated."""
-        sharing = _Sharing.of(step.inputs)
+        sharing = _SharingInputs.of(step.inputs)
         if sharing.accounts or self.use(AwsBackups).policy(sharing.arn):
             return None
         return {}
 
-    def _read_deletable(self, precondition: Precondition, _: StepResults) -> Precondition:
-        return self._deletable(self.show(BackupInputs.of(precondition.inputs).backup))
+    def _recheck_deletable(self, precondition: Precondition, _: StepResults) -> Precondition:
+        return self._check_deletable(self.show(BackupInputs.of(precondition.inputs).backup))
 
-    def _deletable(self, backup: Backup) -> Precondition:
+    def _check_deletable(self, backup: Backup) -> Precondition:
         """Check whether the backup can be deleted now."""
         cluster = None
         if backup.cluster_id:
@@ -361,7 +375,7 @@ class Backups(Service):
             says = f"share it with {', '.join(accounts)}"
         step = _step(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
         step = replace(
-            step, inputs=_Sharing(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts)).stored()
+            step, inputs=_SharingInputs(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts)).stored()
         )
         return self._plan(title, backup, (step,), is_ready(backup), warnings=warnings)
 

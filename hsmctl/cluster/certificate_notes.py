@@ -1,4 +1,9 @@
-"""Notes the certificates that a command has read, so that `status` can judge them without a login.
+"""Stores the certificates that a command has read, so that `status` can check them without a login.
+
+Every service that comes across a trust anchor, a client certificate, a certificate in the cluster's storage or one of
+an integration passes it to `CertificateNotes`. A *reading* is the list of the certificates of one kind on one host (or
+of the cluster, if the host is empty). It is saved as an `Observation` in the cluster's history if it tells something
+new. A certificate's `part` says whose it is: an SDK component, a crypto user or a product.
 
 A history that cannot be read or written never ends the command.
 """
@@ -31,62 +36,76 @@ if TYPE_CHECKING:
     from hsmctl.token.rules.replica import Replica
 
 _logger = logging.getLogger(__name__)
-_Change = Callable[[CertificateReading | None], CertificateReading]
-"""Makes a new reading from the stored one of the same kind and host."""
+_ReadingUpdate = Callable[[CertificateReading | None], CertificateReading]
+"""A function that makes a new reading from the stored one of the same kind and host, if any."""
 
 
 class CertificateNotes(Service):
     """Keeps the list of a cluster's certificates up to date."""
 
     def note_anchors(self, cluster_id: str, anchors: Sequence[Anchor]) -> None:
-        """Note all trust anchors of a cluster."""
-        self._note(cluster_id, CertificateKind.ANCHOR, "", lambda _: self._anchor_reading(anchors))
+        """Store the complete list of a cluster's mTLS trust anchors."""
+        self._update_reading(cluster_id, CertificateKind.ANCHOR, "", lambda _: self._anchor_reading(anchors))
 
     def note_client(self, cluster_id: str, state: ClientState) -> tuple[SeenCertificate, ...]:
-        """Read and note the certificate that each component of a host presents to a cluster, and return them."""
+        """Read, store and return the certificate that each SDK component of a host presents to a cluster.
+
+        A component whose configuration or certificate cannot be read keeps the certificate that was stored for it.
+        """
         paths = {}
         for component in state.components:
             if component.configuration:
                 entry = component.configuration.of(cluster_id)
                 paths[component.name] = entry.client_certificate if entry else ""
         pems = {path: self.read_file(state.host, path) for path in set(paths.values()) - {""}}
-        seen = _parse((pems[path], path, component) for component, path in paths.items() if path)
-        read_components = {certificate.part for certificate in seen}
+        current_certificates = _parse((pems[path], path, component) for component, path in paths.items() if path)
+        read_components = {certificate.part for certificate in current_certificates}
         read_components.update(component for component, path in paths.items() if not path or path in state.missing)
         unread_components = {component.name for component in state.components} - read_components
 
         def change(earlier: CertificateReading | None) -> CertificateReading:
             known_components = {certificate.part for certificate in earlier.certificates} if earlier else set()
-            certificates = merged_certificates(earlier, seen, known_components - unread_components)
+            certificates = merged_certificates(earlier, current_certificates, known_components - unread_components)
             return self._reading(CertificateKind.CLIENT, state.host, certificates, is_complete=not unread_components)
 
-        self._note(cluster_id, CertificateKind.CLIENT, state.host, change)
-        return seen
+        self._update_reading(cluster_id, CertificateKind.CLIENT, state.host, change)
+        return current_certificates
 
     def note_cli_certificate(self, cluster_id: str, host: str, path: str, pem: str) -> None:
         """Note the certificate that cloudhsm-cli presents on a host."""
-        self._note(
+        self._update_reading(
             cluster_id, CertificateKind.CLIENT, host, lambda earlier: self._cli_reading(earlier, host, path, pem)
         )
 
     def forget_client(self, cluster_id: str, host: str) -> None:
         """Note that a host no longer connects to a cluster."""
-        self._note(cluster_id, CertificateKind.CLIENT, host, lambda _: self._reading(CertificateKind.CLIENT, host, ()))
+        self._update_reading(
+            cluster_id, CertificateKind.CLIENT, host, lambda _: self._reading(CertificateKind.CLIENT, host, ())
+        )
 
     def of_host_report(
         self, memory: Memory, anchors: Sequence[Anchor] | None, host: str, cli_file: tuple[str, str] | None
     ) -> list[Observation]:
-        """Return what a client host's report adds to the memory, for the caller to store with its own observation.
+        """Return the observations for the certificates in a client host's report that tell something new.
 
-        `anchors` is None if they were not read. `cli_file` is the path and the PEM of cloudhsm-cli's certificate.
+        Nothing is stored here: the caller stores them together with its own observation.
+
+        Args:
+            memory: What the cluster's history holds so far.
+            anchors: The cluster's trust anchors; None if they were not read.
+            cli_file: The path and the PEM text of cloudhsm-cli's certificate; None if there is none to store.
         """
-        known = certificate_readings(memory.observations)
+        stored_readings = certificate_readings(memory.observations)
         readings = []
         if anchors is not None:
             readings.append(self._anchor_reading(anchors))
         if cli_file:
-            readings.append(self._cli_reading(known.get((CertificateKind.CLIENT, host)), host, *cli_file))
-        return [_observation(new) for new in readings if new.adds_to(known.get((new.kind, new.host)))]
+            readings.append(self._cli_reading(stored_readings.get((CertificateKind.CLIENT, host)), host, *cli_file))
+        return [
+            _observation(reading)
+            for reading in readings
+            if reading.adds_to(stored_readings.get((reading.kind, reading.host)))
+        ]
 
     def note_stored(
         self,
@@ -97,10 +116,14 @@ class CertificateNotes(Service):
         is_whole: bool = True,
         deleted: Key | None = None,
     ) -> None:
-        """Note the certificates in a cluster's storage; a token outside a cluster has no list.
+        """Store the list of certificates in a cluster's certificate storage.
 
-        `listed` are the token's objects, if the caller has listed them. `is_whole` is false if some may be missing.
-        `deleted` is a certificate that the caller has just deleted, which another crypto user may have noted.
+        Does nothing for a token that belongs to no known cluster.
+
+        Args:
+            listed: The token's objects, if the caller has listed them already.
+            is_whole: False if some objects may be missing from the listing.
+            deleted: A certificate that the caller has just deleted, which may be stored under another crypto user too.
         """
         if not replica.known_cluster_id:
             return
@@ -108,38 +131,43 @@ class CertificateNotes(Service):
 
         def change(earlier: CertificateReading | None) -> CertificateReading:
             keys = token.objects.find({"class": 1}) if listed is None else listed
-            known = earlier.certificates if earlier else ()
-            seen = _stored_certificates(token, keys, user, known)
+            earlier_certificates = earlier.certificates if earlier else ()
+            current_certificates = _stored_certificates(token, keys, user, earlier_certificates)
             # A library without certificate storage lists no certificate, whatever the cluster has.
-            saw_all = is_whole and (bool(seen) or token.stores_certificates)
-            merged = merged_certificates(earlier, seen, {user} if saw_all else ())
+            saw_all = is_whole and (bool(current_certificates) or token.stores_certificates)
+            merged = merged_certificates(earlier, current_certificates, {user} if saw_all else ())
             # Whether crypto users see each other's certificates is not documented, but a deleted one is gone for all.
-            gone = {old.sha256 for old in known if old.part == user}
+            removed_digests = {old.sha256 for old in earlier_certificates if old.part == user}
             if deleted and deleted.material:
-                gone.add(deleted.material.digest.hex())
-            gone -= {remaining.sha256 for remaining in merged if remaining.part == user}
-            return self._reading(CertificateKind.STORED, "", [kept for kept in merged if kept.sha256 not in gone])
+                removed_digests.add(deleted.material.digest.hex())
+            removed_digests -= {remaining.sha256 for remaining in merged if remaining.part == user}
+            return self._reading(
+                CertificateKind.STORED, "", [kept for kept in merged if kept.sha256 not in removed_digests]
+            )
 
         try:
-            self._note(replica.known_cluster_id, CertificateKind.STORED, "", change)
+            self._update_reading(replica.known_cluster_id, CertificateKind.STORED, "", change)
         except (Conflict, DeviceError, Unreachable) as error:
             _logger.warning("status may not know the stored certificates: %s", error)
 
     def note_integrations(self, cluster_id: str, host: str, pems: Iterable[tuple[str, str, str]]) -> None:
         """Note the certificates of all integrations on a host that use a cluster, each as PEM, name and product."""
         reading = self._reading(CertificateKind.INTEGRATION, host, _parse(pems))
-        self._note(cluster_id, CertificateKind.INTEGRATION, host, lambda _: reading)
+        self._update_reading(cluster_id, CertificateKind.INTEGRATION, host, lambda _: reading)
 
     def _anchor_reading(self, anchors: Sequence[Anchor]) -> CertificateReading:
-        seen = _parse((anchor.certificate, anchor.reference, "") for anchor in anchors)
-        return self._reading(CertificateKind.ANCHOR, "", seen, is_complete=len(seen) == len(anchors))
+        certificates = _parse((anchor.certificate, anchor.reference, "") for anchor in anchors)
+        return self._reading(CertificateKind.ANCHOR, "", certificates, is_complete=len(certificates) == len(anchors))
 
     def _cli_reading(self, earlier: CertificateReading | None, host: str, path: str, pem: str) -> CertificateReading:
-        """Return a host's reading with a new look at cloudhsm-cli's file, which other components may name too."""
-        known = earlier.certificates if earlier else ()
-        components = {"cli", *(old.part for old in known if old.name == path)}
-        seen = _parse((pem, path, component) for component in components)
-        certificates = merged_certificates(earlier, seen, components if seen else ())
+        """Return the host's reading, updated with the current content of cloudhsm-cli's certificate file.
+
+        Other components that use the same path are updated too.
+        """
+        earlier_certificates = earlier.certificates if earlier else ()
+        components = {"cli", *(old.part for old in earlier_certificates if old.name == path)}
+        current_certificates = _parse((pem, path, component) for component in components)
+        certificates = merged_certificates(earlier, current_certificates, components if current_certificates else ())
         is_complete = earlier is not None and earlier.is_complete
         return self._reading(CertificateKind.CLIENT, host, certificates, is_complete=is_complete)
 
@@ -158,7 +186,8 @@ class CertificateNotes(Service):
             _logger.info("a client certificate was not read: %s", error)
             return ""
 
-    def _note(self, cluster_id: str, kind: CertificateKind, host: str, change: _Change) -> None:
+    def _update_reading(self, cluster_id: str, kind: CertificateKind, host: str, change: _ReadingUpdate) -> None:
+        """Apply `change` to the stored reading of this kind and host, and store the result if it is new."""
         history = self.connection.history
         try:
             memory = history.memory(cluster_id)
@@ -172,15 +201,18 @@ class CertificateNotes(Service):
 
 
 def _observation(reading: CertificateReading) -> Observation:
-    """On every machine of a team, `local` is another host."""
+    """Convert a reading to an observation that can be stored.
+
+    That of the host `local` is not shared with a team, because the name means a different host on every machine.
+    """
     return reading.as_observation(is_private=reading.host == LOCAL)
 
 
 def _parse(pems: Iterable[tuple[str, str, str]]) -> tuple[SeenCertificate, ...]:
-    """Return the readable ones of these certificates, each given as PEM, name and part."""
+    """Parse certificates, each given as (PEM text, name, part), and leave out the unreadable ones."""
     certificates = []
     for pem, name, part in pems:
-        from hsmctl.cluster.io.seen_certificates import seen_in_pem  # loads cryptography, which most clusters spare
+        from hsmctl.cluster.io.seen_certificates import seen_in_pem  # loads cryptography, often not needed
 
         if certificate := seen_in_pem(pem, name, part):
             certificates.append(certificate)
@@ -188,10 +220,10 @@ def _parse(pems: Iterable[tuple[str, str, str]]) -> tuple[SeenCertificate, ...]:
 
 
 def _stored_certificates(
-    token: Token, keys: Iterable[Key], user: str, known: Iterable[SeenCertificate]
+    token: Token, keys: Iterable[Key], user: str, earlier_certificates: Iterable[SeenCertificate]
 ) -> list[SeenCertificate]:
     """Return the certificates among a token's objects. Only new ones are read: an HSM allows ten reads a second."""
-    known_by_digest = {certificate.sha256: certificate for certificate in known}
+    known_by_digest = {certificate.sha256: certificate for certificate in earlier_certificates}
     certificates = []
     for key in keys:
         if key.identity.object_class is not ObjectClass.CERTIFICATE:

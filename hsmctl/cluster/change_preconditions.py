@@ -1,5 +1,9 @@
 """The preconditions for changing users, quorum values and policies through a client host.
 
+The plans in `access/` describe their change in `ChangeEffects` and get the matching preconditions from
+`ChangePreconditions`. Each precondition has a key, by which its *reader* is found: the function that checks it again
+before a step runs. The `…_uses` functions name the hosts, files and settings that such a step needs.
+
 A client host reads and changes only the HSMs that it is connected to. So it must be connected to every ACTIVE HSM, and
 its configuration must name exactly the HSMs that AWS lists. No HSM may be in the process of being added or removed: a
 new HSM gets its users from an earlier snapshot and would permanently miss the change (reported in
@@ -44,14 +48,14 @@ APPROVED = "approvals-asked"
 
 
 @dataclass(frozen=True, kw_only=True)
-class _OnHost(Inputs):
+class _HostInputs(Inputs):
     """The input of every step on a client host."""
 
     host: str
 
 
 @dataclass(frozen=True, kw_only=True)
-class _AsAdmin(_OnHost):
+class _AdminFileInputs(_HostInputs):
     """The inputs of `AdminAccess.step` that name files."""
 
     bundle: str
@@ -61,7 +65,7 @@ class _AsAdmin(_OnHost):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Checked(Inputs):
+class _PreconditionInputs(Inputs):
     """The inputs of every precondition: where the change is made, and its `ChangeEffects`."""
 
     cluster_id: str
@@ -74,18 +78,18 @@ class _Checked(Inputs):
 
 
 def host_uses(step: Step, _: StepResults) -> Uses:
-    """What a step uses that only reads through its client host."""
-    return Uses(clients=(_OnHost.of(step.inputs).host,))
+    """Return what a step without a login needs: only its client host."""
+    return Uses(clients=(_HostInputs.of(step.inputs).host,))
 
 
 def crypto_user_uses(step: Step, _: StepResults) -> Uses:
-    """What a step uses in which the context's crypto user logs in on a client host."""
-    return Uses(clients=(_OnHost.of(step.inputs).host,), settings=("user",))
+    """Return what a step needs in which the context's crypto user logs in on a client host."""
+    return Uses(clients=(_HostInputs.of(step.inputs).host,), settings=("user",))
 
 
 def admin_uses(step: Step, _: StepResults) -> Uses:
-    """What a step of `AdminAccess.step` uses if the admin logs in."""
-    inputs = _AsAdmin.of(step.inputs)
+    """Return the client host, keys and bundle file that a step needs in which an admin logs in."""
+    inputs = _AdminFileInputs.of(step.inputs)
     keys = key_uses(inputs.admin_key, inputs.key)
     return replace(keys, files=(*keys.files, inputs.bundle), clients=(inputs.host,))
 
@@ -101,7 +105,8 @@ class ChangeEffects:
     service: str = ""
     """The quorum service whose approvals it needs."""
     repair: str | None = None
-    """Set for the repair of a user, which the removal of a DEGRADED HSM can need first."""
+    """Not empty if the change repairs a user. The host then need not be connected to DEGRADED HSMs. Such a repair can
+    be necessary before a DEGRADED HSM may be removed."""
 
 
 class ChangePreconditions(Service):
@@ -114,13 +119,15 @@ class ChangePreconditions(Service):
 
     def check_on(self, console: CliConsole, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
         """Check the preconditions of a change with a console that is open already."""
-        inputs = _Checked(cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects))
+        inputs = _PreconditionInputs(
+            cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects)
+        )
         base = Precondition(what="", holds=False, inputs=inputs.stored())
-        return tuple(self._read(replace(base, key=key), console) for key in self._needed_keys(effects))
+        return tuple(self._evaluate(replace(base, key=key), console) for key in self._needed_keys(effects))
 
     @property
     def readers(self) -> Mapping[str, Reader]:
-        """The readers that check each precondition again, one at a time."""
+        """The functions that check a precondition again, by its key; each call opens its own console."""
 
         def read_alone(precondition: Precondition, results: StepResults) -> Precondition:
             with self.looking() as readers:
@@ -130,21 +137,21 @@ class ChangePreconditions(Service):
 
     @contextmanager
     def looking(self) -> Iterator[Mapping[str, Reader]]:
-        """The readers that check all preconditions again, with one cloudhsm-cli session for each client host."""
+        """Yield readers, by precondition key, that share one cloudhsm-cli console for each client host."""
         consoles: dict[tuple[str, str], CliConsole] = {}
         with ExitStack() as stack:
 
-            def look(precondition: Precondition, _: StepResults) -> Precondition:
-                inputs = _Checked.of(precondition.inputs)
+            def recheck(precondition: Precondition, _: StepResults) -> Precondition:
+                inputs = _PreconditionInputs.of(precondition.inputs)
                 target = inputs.cluster_id, inputs.host
                 if target not in consoles:
                     consoles[target] = stack.enter_context(self.connection.console.open(*target))
-                return self._read(precondition, consoles[target])
+                return self._evaluate(precondition, consoles[target])
 
-            yield dict.fromkeys((*_READERS, CHANGEABLE), look)
+            yield dict.fromkeys((*_READERS, CHANGEABLE), recheck)
 
     def _needed_keys(self, effects: ChangeEffects) -> Iterator[str]:
-        """The keys of the preconditions that a change needs."""
+        """Yield the keys of the preconditions that a change needs."""
         yield from (CONNECTED, CONFIGURED, NONE_MOVING)
         if effects.user:
             yield CHANGEABLE
@@ -153,23 +160,24 @@ class ChangePreconditions(Service):
         if effects.service:
             yield APPROVED
 
-    def _read(self, precondition: Precondition, console: CliConsole) -> Precondition:
+    def _evaluate(self, precondition: Precondition, console: CliConsole) -> Precondition:
+        """Evaluate the precondition that has this key, and return it with the result filled in."""
         if precondition.key == CHANGEABLE:
-            return self._changeable(precondition)
-        cluster = self.account.cluster(_Checked.of(precondition.inputs).cluster_id)
+            return self._check_user_changeable(precondition)
+        cluster = self.account.cluster(_PreconditionInputs.of(precondition.inputs).cluster_id)
         if precondition.key == CONFIGURED:
-            self._keep_addresses(cluster, console)
+            self._store_address_problems(cluster, console)
         return _READERS[precondition.key](precondition, cluster, console)
 
-    def _keep_addresses(self, cluster: Cluster, console: CliConsole) -> None:
-        """Let `status` know whether the host's configuration keeps changes from being made."""
+    def _store_address_problems(self, cluster: Cluster, console: CliConsole) -> None:
+        """Store for `status` whether outdated addresses on the host prevent changes through it."""
         subject = Subject(Topic.ADDRESSES, console.host)
         sentences = address_problems(console.host, cluster.hsms, _configured_addresses(cluster, console))
         remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), {subject: sentences})
 
-    def _changeable(self, precondition: Precondition) -> Precondition:
+    def _check_user_changeable(self, precondition: Precondition) -> Precondition:
         """Check that the user does not belong to AWS."""
-        inputs = _Checked.of(precondition.inputs)
+        inputs = _PreconditionInputs.of(precondition.inputs)
         name = inputs.user
         changeable = replace(precondition, what=f"{name} can be changed", holds=True)
         try:
@@ -181,9 +189,9 @@ class ChangePreconditions(Service):
         return changeable
 
 
-def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
+def _check_approvers_remain(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that enough approvers remain."""
-    name = _Checked.of(precondition.inputs).loses
+    name = _PreconditionInputs.of(precondition.inputs).loses
     quorum_values = console.quorum()[0]
     users = console.users()
     what = "no quorum is set"
@@ -197,9 +205,9 @@ def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> P
     return replace(precondition, what=what, holds=True)
 
 
-def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
+def _check_approval_possible(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that the HSMs agree on the approvals needed, and that a bundle file is given for them."""
-    inputs = _Checked.of(precondition.inputs)
+    inputs = _PreconditionInputs.of(precondition.inputs)
     quorum_values = console.quorum()[0]
     # Setting a quorum value is the repair, so it is never refused for this.
     if inputs.service in disputed(quorum_values) and inputs.service != QuorumTopic.QUORUM:
@@ -230,14 +238,17 @@ def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Pr
     )
 
 
-def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
-    """Check that the host is connected to every HSM: its count does not show that only a DEGRADED one is missing."""
+def _check_connected(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
+    """Check that the host is connected to every ACTIVE HSM, and to every DEGRADED member.
+
+    DEGRADED members count, except for a repair, because a number of connections does not show which HSM is missing.
+    """
     members = len(cluster.active_hsms)
     states = "ACTIVE"
     fix = Command("net probe", cluster=SAME_CLUSTER, options={"--client": console.host}) + "; "
     fix += Command("client check", console.host, cluster=SAME_CLUSTER)
     degraded_ids = [hsm.hsm_id for hsm in cluster.hsms if hsm.is_degraded_member]
-    if degraded_ids and not _Checked.of(precondition.inputs).repair:
+    if degraded_ids and not _PreconditionInputs.of(precondition.inputs).repair:
         members = cluster.member_count
         states = "ACTIVE or DEGRADED"
         fix += f"; or replace {', '.join(degraded_ids)} first"
@@ -257,7 +268,7 @@ def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole
     )
 
 
-def _configured(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
+def _check_configured_addresses(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
     """Check that the host's configuration names exactly the HSMs of the cluster."""
     configured = _configured_addresses(cluster, console)
     mismatch = address_mismatch(cluster.hsms, configured)
@@ -278,7 +289,7 @@ def _configured_addresses(cluster: Cluster, console: CliConsole) -> set[str]:
     return set(entry.addresses)
 
 
-def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Precondition:
+def _check_no_hsm_changing(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Precondition:
     """Check that no HSM is being added or removed."""
     changing_hsms = [f"{hsm.hsm_id} is {hsm.state}" for hsm in cluster.hsms if not hsm.state.settled]
     return replace(
@@ -292,9 +303,9 @@ def _settled(precondition: Precondition, cluster: Cluster, _: CliConsole) -> Pre
 
 
 _READERS: dict[str, Callable[[Precondition, Cluster, CliConsole], Precondition]] = {
-    CONNECTED: _connected,
-    CONFIGURED: _configured,
-    NONE_MOVING: _settled,
-    APPROVERS: _approvers,
-    APPROVED: _approved,
+    CONNECTED: _check_connected,
+    CONFIGURED: _check_configured_addresses,
+    NONE_MOVING: _check_no_hsm_changing,
+    APPROVERS: _check_approvers_remain,
+    APPROVED: _check_approval_possible,
 }

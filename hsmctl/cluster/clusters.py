@@ -1,4 +1,13 @@
-"""Creates, restores, deletes, modifies, migrates and tags clusters: the plans and their steps."""
+"""Plans and runs changes of whole clusters: create, restore, delete, modify, migrate and tag.
+
+The `cluster` commands call a `plan_…` method, which changes nothing and returns a `Plan`: steps and preconditions that
+the operator confirms. `waivers` holds the operator's reasons for overriding safety checks, from the `--allow-…`
+options.
+
+`runners` then supplies the methods that perform the steps. Each gets its step and the results of the earlier steps,
+yields progress texts and returns its own results. After an interruption, a `_find_…` method returns the results of a
+step that has already happened, or None if it has not.
+"""
 
 from __future__ import annotations
 
@@ -67,8 +76,13 @@ _SDK_WARNING = (
 
 
 # The state of a restored cluster before its first HSM is UNCONFIRMED, so all three are accepted.
-_ONE_SUBNET = "the cluster will have one subnet and none can be added later, so only a restore can reach a second AZ"
+_ONE_SUBNET_WARNING = (
+    "the cluster will have one subnet and none can be added later, so only a restore can reach a second AZ"
+)
+"""The warning for a cluster that is created with a single subnet."""
 _RESTORE_WAIT = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
+"""The step that waits for a restored cluster. Its state before the first HSM is UNCONFIRMED, so all three states are
+accepted."""
 
 
 _TIME_LIMIT = timedelta(hours=1)
@@ -79,7 +93,7 @@ _NEVER_READY = (*_DELETION_STATES, ClusterState.DEGRADED)
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Modification(Inputs):
+class _ModifyInputs(Inputs):
     """The inputs of ModifyCluster: another HSM type, or another backup retention."""
 
     hsm_type: str | None = None
@@ -87,8 +101,8 @@ class _Modification(Inputs):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Tagged(Inputs):
-    """What a step tags, if that is not the operation's cluster."""
+class _TagTarget(Inputs):
+    """The inputs of a tag or untag step; `resource` is None if the step tags the operation's cluster."""
 
     resource: str | None = None
 
@@ -97,11 +111,10 @@ class Clusters(Service):
     """Plans changes of whole clusters, and runs their steps."""
 
     def plan_create(self, wanted: NewCluster, waivers: Waivers) -> Plan:
-        """Create a cluster without HSMs, new or from a backup.
+        """Plan to create a cluster without HSMs, new or from a backup.
 
-        Raises:
-            UsageError: CloudHSM never accepts these options.
-            Conflict: the backup does not exist, is not READY or has another mode.
+        Raises UsageError if CloudHSM never accepts these options, and Conflict if the backup does not exist, is not
+        READY or has another mode.
         """
         backup = None
         if wanted.backup:
@@ -125,14 +138,17 @@ class Clusters(Service):
         zone_warnings = (f"{unlisted_reason(zone)}, so that AZ can probably get no HSM" for zone in unlisted_zones)
         plan = replace(plan, warnings=(*zone_warnings, *plan.warnings))
         if len(subnets) == 1:
-            plan = replace(plan, warnings=(*plan.warnings, _ONE_SUBNET))
+            plan = replace(plan, warnings=(*plan.warnings, _ONE_SUBNET_WARNING))
         if backup is None:
             return plan
         password_warnings = self.use(ReplacedPasswords).of_backup(backup)
         return replace(plan, warnings=(*self.use(Backups).failures(backup), *plan.warnings, *password_warnings))
 
     def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
-        """Create a cluster without checking options, subnets and quota; the lab also makes what AWS no longer does."""
+        """Plan to create a cluster without checking options, subnets and quota.
+
+        The lab (the AWS emulator) needs this to create kinds of clusters that AWS no longer offers.
+        """
         if wanted.backup:
             what = f"restore {wanted.backup} to a new cluster"
             wait = _RESTORE_WAIT
@@ -146,10 +162,9 @@ class Clusters(Service):
         return self.connection.plan("cluster", title, None, steps, preconditions, warnings=warnings)
 
     def plan_delete(self, cluster: Cluster, waivers: Waivers) -> Plan:
-        """Delete a cluster without HSMs.
+        """Plan to delete a cluster without HSMs.
 
-        Raises:
-            Conflict: the cluster still has HSMs.
+        Raises Conflict if the cluster still has HSMs.
         """
         name = cluster.cluster_id
         if existing_hsms(cluster):
@@ -178,10 +193,9 @@ class Clusters(Service):
         return self.use(SectionChanges).add_deletion(plan, cluster)
 
     def plan_retention(self, cluster: Cluster, days: int) -> Plan:
-        """Change the backup retention.
+        """Plan to change the backup retention.
 
-        Raises:
-            UsageError: CloudHSM does not allow this number of days.
+        Raises UsageError if CloudHSM does not allow this number of days.
         """
         if days not in RETENTION_DAYS:
             raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
@@ -202,17 +216,16 @@ class Clusters(Service):
             says=f"set the backup retention to {days} days",
             effect=effect,
             undo_days=undo_days,
-            inputs=_Modification(days=days).stored(),
+            inputs=_ModifyInputs(days=days).stored(),
             permissions=("cloudhsm:ModifyCluster",),
         )
         title = f"keep the backups of {cluster.cluster_id} for {days} days"
         return self.connection.plan("cluster", title, cluster, (step,), warnings=warnings)
 
     def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:
-        """Migrate all HSMs to another type, or roll back.
+        """Plan to migrate all HSMs to another type; a change to hsm1.medium is a rollback.
 
-        Raises:
-            Conflict: the cluster already has this type, or the time for a rollback is over.
+        Raises Conflict if the cluster already has this type, or the time for a rollback is over.
         """
         name = cluster.cluster_id
         if cluster.hsm_type == hsm_type:
@@ -242,7 +255,7 @@ class Clusters(Service):
             verb = "migrate"
             migrate = replace(migrate, undo_days=1)
             reason = waivers.get(SafetyCheck.CLIENT_VERSIONS, "")
-            plan_checks += (check.waived_by(reason) for check in self._client_versions(cluster, hsm_type))
+            plan_checks += (check.waived_by(reason) for check in self._check_client_versions(cluster, hsm_type))
             warnings.append(_SDK_WARNING)
         return self.connection.plan(
             "cluster",
@@ -253,7 +266,7 @@ class Clusters(Service):
             warnings=tuple(warnings),
         )
 
-    def _client_versions(self, cluster: Cluster, hsm_type: str) -> Iterator[Precondition]:
+    def _check_client_versions(self, cluster: Cluster, hsm_type: str) -> Iterator[Precondition]:
         """Check that each client host of the cluster can connect to HSMs of this type."""
         clients = self.connection.clients
         hosts = self.connection.host_names(cluster, clients.names())
@@ -265,7 +278,7 @@ class Clusters(Service):
                 yield supports_type(host, state, hsm_type)
 
     def plan_tag(self, cluster: Cluster, tags: Mapping[str, str]) -> Plan:
-        """Set tags of a cluster."""
+        """Plan to set tags of a cluster. A new Name tag also renames its section in the settings."""
         pairs = " ".join(f"{name}={value}" for name, value in tags.items())
         step = Step(
             action=ClusterAction.TAG,
@@ -277,7 +290,7 @@ class Clusters(Service):
         return self.use(SectionChanges).add_renaming(plan, cluster, {**cluster.tags, **tags})
 
     def plan_untag(self, cluster: Cluster, names: Sequence[str]) -> Plan:
-        """Remove tags from a cluster."""
+        """Plan to remove tags from a cluster."""
         step = Step(
             action=ClusterAction.UNTAG,
             says=f"remove tags {' '.join(names)}",
@@ -297,14 +310,14 @@ class Clusters(Service):
         """
         self.account.forget_answers()
 
-        def look() -> Cluster:
+        def read_cluster() -> Cluster:
             cluster = self.account.cluster(cluster_id)
             if not done(cluster):
                 check_created(cluster)
             return cluster
 
         return until(
-            look,
+            read_cluster,
             done,
             _progress_text,
             clock=self.clock,
@@ -316,13 +329,16 @@ class Clusters(Service):
         """Return the runner of each step."""
         return {
             ClusterAction.CREATE_CLUSTER: Runner(
-                self._create_cluster, self._created_cluster, self._known_clusters, late=self.connection.grace_time
+                self._create_cluster,
+                self._find_created_cluster,
+                self._record_existing_clusters,
+                late=self.connection.grace_time,
             ),
             ClusterAction.WAIT_CLUSTER: Runner(self._wait_cluster),
             ClusterAction.DELETE_CLUSTER: Runner(self._delete, self._find_deletion, fresh_checks=True),
             ClusterAction.WAIT_DELETED: Runner(self._wait_deleted),
             ClusterAction.MODIFY_CLUSTER: Runner(self._modify, self._find_modification),
-            # Tags can be set and removed again without looking first.
+            # Setting and removing tags can be repeated without checking whether it has happened.
             ClusterAction.TAG: Runner(self._tag, lambda *_: None),
             ClusterAction.UNTAG: Runner(self._untag, lambda *_: None),
         }
@@ -356,11 +372,12 @@ class Clusters(Service):
         )
         return {"cluster_id": cluster.cluster_id}
 
-    def _known_clusters(self, _: Step, __: StepResults) -> StepResults:
+    def _record_existing_clusters(self, _: Step, __: StepResults) -> StepResults:
+        """Record the ids of the existing clusters, so that the new one can be recognized later."""
         self.plane.prepare()
         return {"known_clusters": " ".join(cluster.cluster_id for cluster in self.plane.clusters())}
 
-    def _created_cluster(self, step: Step, results: StepResults) -> StepResults | None:
+    def _find_created_cluster(self, step: Step, results: StepResults) -> StepResults | None:
         """Find the cluster that CreateCluster made although its answer was lost, by its type, subnets and name.
 
         Raises:
@@ -394,7 +411,7 @@ class Clusters(Service):
         listed_by = self.clock.monotonic() + _LISTED_WITHIN
         cluster_id = results["cluster_id"]
 
-        def look() -> Cluster | None:
+        def read_cluster() -> Cluster | None:
             early = self.clock.monotonic() < listed_by
             if early and not self.plane.clusters([cluster_id]):
                 return None
@@ -411,7 +428,9 @@ class Clusters(Service):
         limit = _TIME_LIMIT
         if awaited.limit is not None:
             limit = timedelta(seconds=awaited.limit)
-        yield from until(look, is_reached, progress, clock=self.clock, every=self.connection.poll_interval, limit=limit)
+        yield from until(
+            read_cluster, is_reached, progress, clock=self.clock, every=self.connection.poll_interval, limit=limit
+        )
         return {}
 
     def _wait_deleted(self, _: Step, results: StepResults) -> Wait[StepResults]:
@@ -439,7 +458,7 @@ class Clusters(Service):
 
     def _modify(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling ModifyCluster"
-        change = _Modification.of(step.inputs)
+        change = _ModifyInputs.of(step.inputs)
         edits = self.use(AwsClusterEdits)
         if change.hsm_type is not None:
             edits.change_type(results["cluster_id"], change.hsm_type)
@@ -450,7 +469,7 @@ class Clusters(Service):
     def _find_modification(self, step: Step, results: StepResults) -> StepResults | None:
         """Report the step as done if the cluster already has the new setting or is changing to it."""
         cluster = self.account.cluster(results["cluster_id"])
-        change = _Modification.of(step.inputs)
+        change = _ModifyInputs.of(step.inputs)
         if change.hsm_type is not None:
             is_done = cluster.state.migrating or cluster.hsm_type == change.hsm_type
         else:
@@ -459,12 +478,14 @@ class Clusters(Service):
 
     def _tag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling TagResource"
-        self.use(AwsClusterEdits).tag(_Tagged.of(step.inputs).resource or results["cluster_id"], tags_of(step))
+        self.use(AwsClusterEdits).tag(_TagTarget.of(step.inputs).resource or results["cluster_id"], tags_of(step))
         return {}
 
     def _untag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling UntagResource"
-        self.use(AwsClusterEdits).untag(_Tagged.of(step.inputs).resource or results["cluster_id"], list(tags_of(step)))
+        self.use(AwsClusterEdits).untag(
+            _TagTarget.of(step.inputs).resource or results["cluster_id"], list(tags_of(step))
+        )
         return {}
 
     def _viable_cluster(self, cluster_id: str) -> Cluster:
@@ -497,7 +518,7 @@ def _migrate_step(hsm_type: str, preconditions: tuple[Precondition, ...]) -> Ste
         action=ClusterAction.MODIFY_CLUSTER,
         says=f"start the migration to {hsm_type}",
         effect=Effect.DESTROY,
-        inputs=_Modification(hsm_type=hsm_type).stored(),
+        inputs=_ModifyInputs(hsm_type=hsm_type).stored(),
         states=frozenset({ClusterState.ACTIVE}),
         permissions=("cloudhsm:ModifyCluster",),
         preconditions=preconditions,

@@ -1,4 +1,8 @@
-"""Checks the account's quota of HSMs before a plan asks for more."""
+"""Checks the account's quota of HSMs in the region before a plan creates more.
+
+Plans that add HSMs include the preconditions and warnings from `HsmQuota.check`. The operator thus learns of a quota
+that is too low before the first step runs.
+"""
 
 from __future__ import annotations
 

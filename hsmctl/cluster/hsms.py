@@ -1,4 +1,14 @@
-"""Adds, removes and replaces HSMs, and scales a cluster: the plans and their steps."""
+"""Plans and runs changes of a cluster's HSMs: add, remove, replace and scale.
+
+The `hsm` commands and `cluster scale` call a `plan_…` method, which changes nothing and returns a `Plan`: steps and
+preconditions that the operator confirms. `waivers` holds the operator's reasons for overriding safety checks, from the
+`--allow-…` options. A *parked* cluster is one that was scaled to zero HSMs on purpose.
+
+`runners` supplies the methods that perform the steps. Each gets its step and the results of the earlier steps, yields
+progress texts and returns its own results. After an interruption, a `_find_…` method returns the results of a step that
+has already happened, or None if it has not. Steps count the HSMs in a zone instead of relying on ids, because CloudHSM
+can replace an HSM at any time.
+"""
 
 from __future__ import annotations
 
@@ -69,10 +79,13 @@ class Hsms(Service):
     """Plans changes of the HSMs of a cluster, and runs their steps."""
 
     def plan_add(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers, *, are_named: bool = False) -> Plan:
-        """Add one HSM in each of `zones`, one after the other; a zone can be repeated.
+        """Plan to add one HSM in each of `zones`, one after the other; a zone can be repeated.
 
-        Raises:
-            Conflict: the cluster's state or subnets do not allow it.
+        Raises Conflict if the cluster's state or subnets do not allow it.
+
+        Args:
+            are_named: Whether the operator chose the zones. There is then no warning about zones that hsmctl would
+                avoid.
         """
         check_may_add(cluster, zones)
         title = f"add {counted(len(zones), 'HSM')} to {cluster.cluster_id}"
@@ -81,10 +94,9 @@ class Hsms(Service):
         return self._plan(title, cluster, steps, joining=len(zones), warnings=warnings)
 
     def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:
-        """Delete these HSMs, given by id or IP address, one after the other.
+        """Plan to delete these HSMs, given by id or IP address, one after the other.
 
-        Raises:
-            Conflict: the cluster has no such HSM.
+        Raises Conflict if the cluster has no such HSM.
         """
         hsms = [find_hsm(cluster, name) for name in dict.fromkeys(names)]
         keep = Counter(hsm_counts(cluster))
@@ -95,12 +107,11 @@ class Hsms(Service):
         return self._plan(title, cluster, steps, leaving=hsms)
 
     def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:
-        """Scale to these counts by zone: add the missing HSMs first, then remove the surplus.
+        """Plan to reach the `wanted` number of HSMs in each zone, first adding and then removing HSMs.
 
-        If the cluster has them, the plan only waits for HSMs that are still being created.
+        If the cluster already has these numbers, the plan only waits for HSMs that are still being created.
 
-        Raises:
-            Conflict: the cluster's state does not allow it.
+        Raises Conflict if the cluster's state does not allow the change.
         """
         key_counts: Mapping[str, float] = {}
         if has_keys(cluster):
@@ -137,12 +148,11 @@ class Hsms(Service):
         return old_addresses(cluster, self.connection.operations.current())
 
     def plan_replace(self, cluster: Cluster, name: str, waivers: Waivers, *, keep_ip: bool) -> Plan:
-        """Replace an HSM: add a new one, compare the key counts, delete the old one.
+        """Plan to replace an HSM: add a new one, compare the key counts, delete the old one.
 
         With `keep_ip` the old HSM is deleted first and the new one gets its address.
 
-        Raises:
-            Conflict: the cluster has no such HSM, or too few HSMs would remain between deletion and creation.
+        Raises Conflict if the cluster has no such HSM, or too few HSMs would remain between deletion and creation.
         """
         hsm = find_hsm(cluster, name)
         check_may_create_hsm(cluster, hsm.zone)
@@ -158,10 +168,12 @@ class Hsms(Service):
         """Return the runner of each step."""
         return {
             ClusterAction.CREATE_HSM: Runner(
-                self._create, self._find_creation, self._known_hsms, late=self.connection.grace_time
+                self._create, self._find_creation, self._record_existing_hsms, late=self.connection.grace_time
             ),
-            ClusterAction.WAIT_HSM: Runner(self._wait),
-            ClusterAction.DELETE_HSM: Runner(self._delete, self._find_deletion, self._known_backups, fresh_checks=True),
+            ClusterAction.WAIT_HSM: Runner(self._wait_active),
+            ClusterAction.DELETE_HSM: Runner(
+                self._delete, self._find_deletion, self._record_existing_backups, fresh_checks=True
+            ),
             ClusterAction.WAIT_GONE: Runner(self._wait_gone),
             ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
             ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
@@ -217,7 +229,12 @@ class Hsms(Service):
         joining: Mapping[str, int],
         waivers: Waivers,
     ) -> tuple[Step, ...]:
-        """Return the steps that check and delete these HSMs; if none remains, one more waits for the backup."""
+        """Return the steps that check and delete these HSMs; if none remains, one more waits for the backup.
+
+        Args:
+            keep: By zone, the number of HSMs that remain at the end.
+            joining: By zone, the number of HSMs that earlier steps of the plan create.
+        """
         if not hsms:
             return ()
         removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
@@ -234,6 +251,7 @@ class Hsms(Service):
     def _health_checks(
         self, cluster: Cluster, waivers: Waivers, leaving: frozenset[str] = frozenset()
     ) -> tuple[Precondition, ...]:
+        """Return the precondition that the HSMs are healthy, except those whose ids are in `leaving`."""
         return self.use(SafetyChecks).before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers, leaving=leaving)
 
     def _plan(
@@ -247,6 +265,13 @@ class Hsms(Service):
         warnings: Sequence[str] = (),
         deletes_first: bool = False,
     ) -> Plan:
+        """Build the plan from its steps, adding the hold and quota checks, the warnings and the cost.
+
+        Args:
+            joining: The number of HSMs that the plan creates.
+            leaving: The HSMs that the plan deletes.
+            deletes_first: Whether the deletion precedes the creation, so that no spare quota is needed.
+        """
         preconditions: tuple[Precondition, ...] = ()
         if leaving:
             preconditions = self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={})
@@ -273,16 +298,20 @@ class Hsms(Service):
         )
 
     def _cost(self, added_hsms: int) -> str:
-        """Return the change of the cost, as text."""
+        """Describe how the hourly cost changes; empty if it does not, or if no price is configured."""
         if self.context.price_per_hour is None or not added_hsms:
             return ""
         return f"{added_hsms * self.context.price_per_hour:+.2f} USD per hour"
 
-    def _known_hsms(self, step: Step, results: StepResults) -> StepResults:
+    def _record_existing_hsms(self, step: Step, results: StepResults) -> StepResults:
+        """Record the ids of the zone's HSMs, so that the new one can be recognized later."""
         self.plane.prepare()
-        return {"known_hsms": " ".join(hsm.hsm_id for hsm in self._in_zone(HsmCreation.of(step.inputs).zone, results))}
+        return {
+            "known_hsms": " ".join(hsm.hsm_id for hsm in self._hsms_in_zone(HsmCreation.of(step.inputs).zone, results))
+        }
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Create an HSM, unless the zone already has the wanted number."""
         creation = HsmCreation.of(step.inputs)
         cluster = self.account.cluster(results["cluster_id"])
         hsms = existing_hsms(cluster, creation.zone)
@@ -298,6 +327,7 @@ class Hsms(Service):
         return {creation.name: hsm.hsm_id}
 
     def _request_hsm(self, cluster_id: str, creation: HsmCreation) -> Wait[Hsm]:
+        """Call CreateHsm. If AWS refuses the address from before parking, ask again for any address."""
         yield "calling CreateHsm"
         try:
             return self.plane.create_hsm(cluster_id, creation.zone, creation.address or creation.old_address)
@@ -310,16 +340,16 @@ class Hsms(Service):
     def _find_creation(self, step: Step, results: StepResults) -> StepResults | None:
         """Return the step's results if the zone has enough HSMs: CreateHsm worked although its answer was lost."""
         creation = HsmCreation.of(step.inputs)
-        hsms = self._in_zone(creation.zone, results)
+        hsms = self._hsms_in_zone(creation.zone, results)
         if len(hsms) < creation.wanted:
             return None
         known_ids = results.get("known_hsms", "").split()
-        new_hsms = sorted((hsm for hsm in hsms if hsm.hsm_id not in known_ids), key=_is_older)
+        new_hsms = sorted((hsm for hsm in hsms if hsm.hsm_id not in known_ids), key=_is_past_creation)
         if new_hsms:
             return {creation.name: new_hsms[0].hsm_id}
         return {}
 
-    def _wait(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _wait_active(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile."""
         creation = HsmCreation.of(step.inputs)
         zone = creation.zone
@@ -327,7 +357,7 @@ class Hsms(Service):
         hsm_id = results.get(creation.name, "")
         missing_since = list[float]()
 
-        def look() -> Cluster:
+        def read_cluster() -> Cluster:
             cluster = self.account.cluster(results["cluster_id"])
             if len(existing_hsms(cluster, zone)) >= wanted:
                 check_created(cluster, _awaited_ids(cluster, zone, hsm_id))
@@ -339,8 +369,8 @@ class Hsms(Service):
                 self._check_missing(cluster, hsm_id or f"an HSM in {zone}", missing_since[0])
             return cluster
 
-        cluster = yield from self._until(
-            look,
+        cluster = yield from self._poll_until(
+            read_cluster,
             lambda cluster: _is_zone_ready(cluster, zone, wanted, hsm_id),
             lambda cluster: _progress_text(cluster, zone),
         )
@@ -351,7 +381,7 @@ class Hsms(Service):
         return size
 
     def _check_missing(self, cluster: Cluster, name: str, since: float) -> None:
-        """Stop waiting if an HSM disappeared and was not replaced in time."""
+        """Raise Conflict if an HSM has been missing for too long; `since` is a monotonic time."""
         if self.clock.monotonic() - since > _REPLACED_WITHIN.total_seconds():
             raise Conflict(
                 f"{name} no longer exists",
@@ -360,8 +390,9 @@ class Hsms(Service):
             )
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Delete the step's HSM or its replacement, unless the zone would have fewer HSMs than planned."""
         deletion = HsmDeletion.of(step.inputs)
-        hsms = self._in_zone(deletion.zone, results)
+        hsms = self._hsms_in_zone(deletion.zone, results)
         if len(hsms) <= deletion.keep:
             if any(hsm.hsm_id == deletion.hsm for hsm in hsms):
                 raise Conflict(
@@ -371,15 +402,15 @@ class Hsms(Service):
                 )
             yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
-        hsm = _to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in results.values()])
+        hsm = _choose_hsm_to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in results.values()])
         if hsm.hsm_id != deletion.hsm:
             yield f"CloudHSM replaced {deletion.hsm} with {hsm.hsm_id}"
-        known_backups = self._known_backups(step, results)
+        known_backups = self._record_existing_backups(step, results)
         yield "calling DeleteHsm"
         self.plane.delete_hsm(results["cluster_id"], hsm.hsm_id)
         return known_backups
 
-    def _known_backups(self, step: Step, results: StepResults) -> StepResults:
+    def _record_existing_backups(self, step: Step, results: StepResults) -> StepResults:
         """Note the ids of all backups before the last HSM is deleted, to recognize the new one later."""
         if HsmDeletion.of(step.inputs).last is None:
             return {}
@@ -388,7 +419,7 @@ class Hsms(Service):
     def _find_deletion(self, step: Step, results: StepResults) -> StepResults | None:
         """Return the step's results if the HSM is leaving or gone, and the zone has no more than it should keep."""
         deletion = HsmDeletion.of(step.inputs)
-        hsms = self._in_zone(deletion.zone, results)
+        hsms = self._hsms_in_zone(deletion.zone, results)
         if len(hsms) > deletion.keep or any(hsm.hsm_id == deletion.hsm for hsm in hsms):
             return None
         return {name: value for name, value in results.items() if name == "known_backups"}
@@ -402,7 +433,7 @@ class Hsms(Service):
         if not awaited & hsms_by_id.keys():
             # CloudHSM had replaced it, so the HSM that was deleted has another id.
             awaited = {hsm_id for hsm_id, hsm in hsms_by_id.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
-        cluster = yield from self._until(
+        cluster = yield from self._poll_until(
             lambda: self.account.cluster(results["cluster_id"]),
             lambda cluster: _are_gone(cluster, awaited),
             lambda cluster: _progress_text(cluster, zone),
@@ -410,6 +441,7 @@ class Hsms(Service):
         return unexpected_size(step, cluster)
 
     def _wait_counts(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Wait until the HSMs' key counts agree, or until a replacement has caught up with the others."""
         last_seen = self.clock.monotonic()
 
         def compare() -> Precondition:
@@ -423,7 +455,7 @@ class Hsms(Service):
                 return self.use(SafetyChecks).caught_up(cluster, step.inputs["replaced"], remaining)
             return self.use(SafetyChecks).counts(cluster)
 
-        yield from self._until(compare, lambda counts: counts.holds, lambda counts: counts.why)
+        yield from self._poll_until(compare, lambda counts: counts.holds, lambda counts: counts.why)
         return {}
 
     def _wait_backup(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -441,7 +473,7 @@ class Hsms(Service):
             )
 
         try:
-            backup = yield from self._until(
+            backup = yield from self._poll_until(
                 new_backup,
                 lambda backup: backup is not None,
                 lambda _: "no new READY backup yet",
@@ -453,7 +485,10 @@ class Hsms(Service):
         return {}
 
     def _check_clients(self, _: Step, results: StepResults) -> Wait[StepResults]:
-        """Say for each client host whether it names an HSM that exists. A host that cannot be read stops nothing."""
+        """Report for each client host whether its configured addresses are still those of HSMs.
+
+        A host that cannot be read is reported as not checked, and does not fail the step.
+        """
         yield from ()
         cluster = self.account.cluster(results["cluster_id"])
         clients = self.connection.clients
@@ -475,12 +510,13 @@ class Hsms(Service):
             "other clients": f"not checked; each must be configured with one of {addresses}",
         }
 
-    def _in_zone(self, zone: str, results: StepResults) -> tuple[Hsm, ...]:
+    def _hsms_in_zone(self, zone: str, results: StepResults) -> tuple[Hsm, ...]:
         """Return the HSMs of a zone that exist or are being created."""
         return existing_hsms(self.account.cluster(results["cluster_id"]), zone)
 
-    def _until(self, look: Callable[[], T], done: Callable[[T], bool], says: Callable[[T], str]) -> Wait[T]:
-        return until(look, done, says, clock=self.clock, every=self.connection.poll_interval, limit=_TIME_LIMIT)
+    def _poll_until(self, read: Callable[[], T], is_done: Callable[[T], bool], describe: Callable[[T], str]) -> Wait[T]:
+        """Call `read` until `is_done` accepts its value, and yield `describe` of the value as progress."""
+        return until(read, is_done, describe, clock=self.clock, every=self.connection.poll_interval, limit=_TIME_LIMIT)
 
 
 def wanted_counts(
@@ -491,10 +527,15 @@ def wanted_counts(
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
 ) -> Mapping[str, int]:
-    """Return the counts by zone for the options `--to` or `--per-az`.
+    """Return the number of HSMs that each zone should have, for the option `--to` or `--per-az`.
 
-    Raises:
-        UsageError: neither or both are given.
+    Raises UsageError if neither or both of `total` and `per_zone` are given. The other parameters apply only to
+    `total`.
+
+    Args:
+        preferred: The zones that get an HSM first among otherwise equal zones.
+        blocked: By zone, the number of clients that cannot reach it.
+        avoided: The zones that get no additional HSM.
     """
     if (total is None) == (per_zone is None):
         raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
@@ -508,7 +549,7 @@ def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
     return f"{hsm_id} is DEGRADED and stays; if CloudHSM does not replace it: " + replacement
 
 
-def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
+def _choose_hsm_to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
     """Return the HSM that a step deletes: the planned one, or the one that CloudHSM replaced it with.
 
     `hsms` are the HSMs of its zone without those that the operation created itself.
@@ -536,7 +577,10 @@ def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
 
 
 def _awaited_ids(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:
-    """Return the new HSM, or all new HSMs of its zone if its id is unknown or CloudHSM replaced it."""
+    """Return the ids of the HSMs whose failed creation ends the wait.
+
+    That is the new HSM. If its id is unknown or no longer listed, it is every HSM in the zone whose creation failed.
+    """
     listed_ids = {hsm.hsm_id for hsm in cluster.hsms}
     failed_ids = {hsm.hsm_id for hsm in existing_hsms(cluster, zone) if hsm.creation_failed}
     if hsm_id in listed_ids:
@@ -545,7 +589,8 @@ def _awaited_ids(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:
     return failed_ids or {"none"}
 
 
-def _is_older(hsm: Hsm) -> bool:
+def _is_past_creation(hsm: Hsm) -> bool:
+    """Return whether the HSM is past its creation; as a sort key, this puts HSMs being created first."""
     return hsm.state is not HsmState.CREATE_IN_PROGRESS
 
 

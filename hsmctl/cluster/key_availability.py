@@ -1,4 +1,9 @@
-"""Stores which client hosts refuse every key because their cluster has one HSM."""
+"""Finds the client hosts that refuse every key because their cluster has only one HSM.
+
+With its key availability check enabled, the CloudHSM SDK creates and uses only keys that are on two HSMs. This module
+reads that option from the hosts' configurations, and stores the result in the cluster's history, from which `status`
+reports it.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +21,13 @@ from hsmctl.state.rules.observation import Subject, Topic
 
 
 class KeyAvailability(Service):
-    """With its key availability check, a client creates and uses only keys that two HSMs have."""
+    """Checks the key availability option of client hosts, and stores the result."""
 
     def check(self, cluster: Cluster) -> None:
-        """Read the client hosts of a cluster with one HSM; what is known of one that does not answer stays."""
+        """If the cluster has one HSM, read its client hosts and store the result.
+
+        A host that does not answer keeps its earlier result.
+        """
         if has_single_hsm(cluster):
             clients = self.connection.clients
             hosts = self.connection.host_names(cluster, clients.names())
@@ -27,23 +35,27 @@ class KeyAvailability(Service):
             self.remember(cluster, [outcome.value for _, outcome in outcomes if isinstance(outcome, Ok)])
 
     def remember(self, cluster: Cluster, states: Iterable[ClientState]) -> None:
-        """Store the result for hosts that were read."""
+        """Store for each of these hosts whether it refuses keys; a good result clears an earlier problem."""
         sentences: dict[Subject, list[str]] = {}
         for state in states:
             subject = Subject(Topic.AVAILABILITY, state.host)
             sentences[subject] = []
-            if has_single_hsm(cluster) and (components := _checking_components(state, cluster)):
+            if has_single_hsm(cluster) and (components := _components_with_availability_check(state, cluster)):
                 says = f"the key availability check of {', '.join(components)} needs two HSMs"
                 sentences[subject] = [f"{state.host} refuses every key, because {says}"]
         remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), sentences)
 
 
 def has_single_hsm(cluster: Cluster) -> bool:
-    """Whether it holds keys on one HSM. Before activation one HSM is the rule, and there are no keys."""
+    """Return whether the cluster holds keys and has exactly one ACTIVE HSM.
+
+    Before activation one HSM is normal, and there are no keys.
+    """
     return has_keys(cluster) and len(cluster.active_hsms) == 1
 
 
-def _checking_components(state: ClientState, cluster: Cluster) -> list[str]:
+def _components_with_availability_check(state: ClientState, cluster: Cluster) -> list[str]:
+    """Return the names of the host's SDK components that use this cluster with the check enabled."""
     names = []
     for component in state.components:
         entry = component.configuration.of(cluster.cluster_id) if component.configuration else None

@@ -1,4 +1,8 @@
-"""The kinds of files that an initialization writes for its user."""
+"""Declares how the files of a cluster's initialization are written: the CSR and the CA's files.
+
+Each `FileKind` is passed to the writer in `base/output_files.py`. Its `earlier` pattern matches the content of an
+existing file that may be overwritten; without a pattern, the file must be new.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,8 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.output_files import FileKind
 
 CSR_FILE = FileKind(earlier=rb"-----BEGIN CERTIFICATE REQUEST-----[^-]+-----END[^-]+-----\s*\Z", failure=UsageError)
+"""A cluster's CSR, which may replace a file that holds only an earlier CSR."""
 CA_FILE = FileKind(makes_folder=True)
 NEW_CA_FILE = FileKind(mode=0o600, makes_folder=True, refusal=UsageError)
 NEW_CA_KEY = replace(NEW_CA_FILE, beside={".crt": NEW_CA_FILE})
+"""The private key of a new CA, with its certificate beside it under the added suffix `.crt`."""

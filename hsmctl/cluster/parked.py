@@ -1,4 +1,9 @@
-"""Tells the checks how many HSMs a cluster is meant to have, and whether it is parked."""
+"""Tells checks how many HSMs a cluster is meant to have, and whether it is parked.
+
+A *parked* cluster was scaled to zero HSMs on purpose and keeps its keys in a backup, so its lack of HSMs is no fault.
+This module gathers the settings, the journal's operations and the backups; `find_parking` in `rules/parking.py`
+decides.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,7 @@ _logger = logging.getLogger(__name__)
 
 
 def intended_size(context: Context) -> IntendedSize:
-    """Read the size from the context as it applies to one cluster."""
+    """Return the settings `min_hsms` and `min_azs` of a context that was resolved for one cluster."""
     return IntendedSize(context.min_hsms, context.min_azs)
 
 
@@ -23,7 +28,10 @@ class ParkedClusters(Service):
     """Reads the settings, the journal and the backups of clusters without HSMs."""
 
     def parking(self, cluster: Cluster) -> Parking | None:
-        """Return how a cluster is parked; None unless it is known to be. One with HSMs costs no request."""
+        """Return the backup and the risks of a parked cluster; None unless it is known to be parked.
+
+        For a cluster with an ACTIVE HSM, no request is made.
+        """
         if cluster.active_hsms:
             return None
         size = intended_size(self.connection.context_of(cluster))

@@ -1,4 +1,8 @@
-"""How to run the plans about clusters and HSMs."""
+"""Assembles the playbook for plans that change clusters and HSMs.
+
+A *playbook* maps each kind of step to the functions that perform it, and each precondition to the function that checks
+it again. The code that runs or resumes a plan gets it from `ClusterSteps`.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +15,9 @@ from hsmctl.connection import Service
 
 
 class ClusterSteps(Service):
-    """The steps of `Clusters` and `Hsms`, with the safety checks before them."""
+    """Combines the steps of `Clusters` and `Hsms` with the safety checks that precede them."""
 
     def playbook(self) -> Playbook:
-        """How to run them."""
+        """Return the playbook, which also checks at the end that a scaled cluster has the wanted size."""
         runners = {**self.use(Clusters).runners(), **self.use(Hsms).runners()}
         return Playbook(runners, self.use(SafetyChecks).readers(), check_result=check_size)

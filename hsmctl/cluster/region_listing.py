@@ -1,4 +1,9 @@
-"""Lists the clusters of many regions and contexts in parallel; a region that fails does not hide the others."""
+"""Lists the clusters of many regions and contexts in parallel, for `cluster list --regions`.
+
+A *context* is a named configuration with its own AWS credentials and region. `region_sources` says what to list for one
+context, and `clusters_by_region` runs the requests. Each region has its own result or error, so one that fails does not
+hide the others.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +26,7 @@ class RegionSource:
     """A region of a context, and the function that lists its clusters."""
 
     context: str
+    """The name of the context; empty if it is not to be shown."""
     region: str
     read: Callable[[], Sequence[Cluster]]
 
@@ -61,10 +67,13 @@ class _Request:
 def region_sources(
     connection: Connection, regions: Sequence[str], *, everywhere: bool, named: bool
 ) -> list[RegionSource]:
-    """The regions to list clusters of: these, all that CloudHSM is in, or the context's own.
+    """Return a source for each of these regions, or for the context's own region if none is given.
 
-    `named` shows the context's name. A region that fails is asked once more at most, so that the others need not
-    wait for it.
+    A region that fails is asked once more at most, so that the others need not wait for it.
+
+    Args:
+        everywhere: Whether to list all regions that have CloudHSM, instead of `regions`.
+        named: Whether the sources show the context's name.
     """
     cluster_ids: Sequence[str] = ()
     if everywhere:
@@ -74,9 +83,12 @@ def region_sources(
         cluster_ids = connection.context.clusters
     planes = [connection.aws.plane_in(region, _TRIES_IN_EACH_REGION) for region in regions]
     context_name = connection.context.name if named else ""
-    return [RegionSource(context_name, plane.region, partial(_existing, plane, cluster_ids)) for plane in planes]
+    return [
+        RegionSource(context_name, plane.region, partial(_list_existing_clusters, plane, cluster_ids))
+        for plane in planes
+    ]
 
 
-def _existing(plane: ControlPlane, ids: Sequence[str]) -> Sequence[Cluster]:
-    """The clusters of a region that are not deleted."""
+def _list_existing_clusters(plane: ControlPlane, ids: Sequence[str]) -> Sequence[Cluster]:
+    """List the clusters of a region that are not deleted; only those with these ids, if any are given."""
     return existing_clusters(plane.clusters(ids))

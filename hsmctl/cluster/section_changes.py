@@ -1,4 +1,9 @@
-"""Lets a cluster's section of the configuration follow the cluster when it is renamed or deleted."""
+"""Keeps a cluster's section of the settings in step when the cluster is renamed or deleted.
+
+A context (a named configuration) can have a section `cluster.NAME` or `cluster.ID` with settings for one cluster.
+`Clusters` passes its plans for tagging and deleting through this module, which attaches the matching change of the
+settings to the plan, and warns of side effects. Nothing is written here.
+"""
 
 from __future__ import annotations
 
@@ -15,32 +20,42 @@ from hsmctl.connection import Service
 
 
 class SectionChanges(Service):
-    """Adds to a plan what its change of a cluster means for the context."""
+    """Adds to a plan the change of the settings that its change of a cluster requires."""
 
     def add_renaming(self, plan: Plan, cluster: Cluster, tags: Mapping[str, str]) -> Plan:
-        """Return the plan after which a cluster has these tags, with the move of its section to its new name."""
+        """Return the plan with the renaming of the cluster's section, if the cluster's name changes.
+
+        Args:
+            tags: All tags that the cluster has after the plan.
+        """
         renamed = replace(cluster, tags=tags)
         if renamed.name == cluster.name:
             return plan
-        move = self._move(cluster, renamed.name)
+        move = self._section_rename(cluster, renamed.name)
         warnings = list(plan.warnings)
         if self._placeholder_changes(cluster, renamed):
-            word = placeholder_value(cluster.cluster_id, renamed.name)
-            warnings.append(f"{PLACEHOLDER} in the settings will stand for {word}; move the passwords and files there")
+            new_value = placeholder_value(cluster.cluster_id, renamed.name)
+            warnings.append(
+                f"{PLACEHOLDER} in the settings will stand for {new_value}; move the passwords and files there"
+            )
         if move is None and cluster.cluster_id not in self.context.cluster and self._is_section_name(renamed.name):
             warnings.append(f"the settings in the section cluster.{renamed.name} will apply to this cluster")
         return replace(plan, settings=move, warnings=tuple(warnings))
 
     def add_deletion(self, plan: Plan, cluster: Cluster) -> Plan:
-        """Return the plan that deletes a cluster, with the removal of the section that no other cluster uses."""
+        """Return the plan with the removal of the deleted cluster's section, unless another cluster uses it."""
         section = own_section(self.context, cluster, self.account.described)
         if section.name not in self.context.cluster:
             return plan
         removal = NewSettings(about=f"the section cluster.{section.name}", values={}, section=section, removes=True)
         return replace(plan, settings=removal)
 
-    def _move(self, cluster: Cluster, new_name: str) -> NewSettings | None:
-        """Return how the section by name follows: to the new name, or to the id if that name is no longer its own."""
+    def _section_rename(self, cluster: Cluster, new_name: str) -> NewSettings | None:
+        """Return the change that renames the cluster's section; None if no section is tied to its name.
+
+        The section is named after the cluster's id instead if the new name is empty, looks like an id or is already in
+        use.
+        """
         section = own_section(self.context, cluster, self.account.described)
         if section.name == cluster.cluster_id and not section.like:
             return None
@@ -56,7 +71,7 @@ class SectionChanges(Service):
         return name in self.context.cluster and not name.startswith(ID_PREFIX)
 
     def _placeholder_changes(self, cluster: Cluster, renamed: Cluster) -> bool:
-        """Return whether the cluster's settings, once they have followed it, name other places than before."""
+        """Return whether the new name changes any setting that contains the placeholder for the cluster."""
         entry = self.context.cluster.get(cluster.cluster_id) or self.context.cluster.get(cluster.name)
         context = replace(self.context, cluster={cluster.cluster_id: entry} if entry else {})
         before = for_cluster(context, cluster.cluster_id, cluster.name)

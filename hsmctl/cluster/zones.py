@@ -1,4 +1,9 @@
-"""Finds out where AWS creates no HSM, before a plan and after a refusal."""
+"""Finds the Availability Zones in which AWS will probably not create an HSM.
+
+Some zones have no CloudHSM, yet AWS accepts a subnet there. Before a plan is made, `HsmZones.doubts` names such zones
+from AWS's list and from recent failures in the journal, so that the plan avoids them or warns. After a refused
+CreateHsm, `check_refusal` ends the operation and suggests another zone.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,7 @@ _LISTED_ZONES = "zones with CloudHSM"
 
 
 class HsmZones(Service):
-    """Keeps plans from asking for an HSM in the same zone for ever."""
+    """Keeps plans from asking again and again for an HSM in a zone that has none to give."""
 
     def read_ahead(self) -> None:
         """Start to read AWS's list of zones."""
@@ -37,12 +42,15 @@ class HsmZones(Service):
         )
 
     def check_refusal(self, error: HsmctlError, before: Cluster, zone: str) -> None:
-        """Close the operation if the zone may be why CreateHsm was refused, because resuming asks for it again.
+        """End the operation if the zone may be the reason why CreateHsm was refused.
 
-        `before` is the cluster as it was read before the request.
+        Resuming the operation would only ask for the same zone again.
 
-        Raises:
-            OperationFailed: it may be, and the cluster has another zone.
+        Raises OperationFailed if the zone may be the reason and the cluster has another zone; otherwise it does
+        nothing.
+
+        Args:
+            before: The cluster as it was read before the request.
         """
         if not is_refused_as_sent(error) or not _accepts_hsm(before):
             return

@@ -1,1 +1,1 @@
-"""The commands of cluster."""
+"""The `cluster`, `hsm`, `backup` and `iam` commands, with their output formats."""

@@ -1,4 +1,10 @@
-"""`backup`: list, copy, share, delete and restore backups, and check how old the newest is."""
+"""The `backup` commands: list, copy, share, delete and undelete backups, and check their age.
+
+The work is done by the service `Backups`. A command that reads converts its result to the dataclasses below, which are
+also the JSON output; a `View` ties each to its schema name and its text form. A command that changes something passes a
+function that makes the plan to `run_change`, which shows, confirms and runs it. A *drill* is a restore test of a
+backup.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +37,7 @@ _MARK_AND_LEVEL: Mapping[str, tuple[Mark, Level]] = {
     Freshness.AT_RISK: (Mark.BAD, Level.CRITICAL),
     Freshness.DRILL_FAILED: (Mark.BAD, Level.CRITICAL),
 }
+"""For each result of `backup check`, its symbol in the table and its Nagios state."""
 STALE = frozenset(freshness for freshness, (_, level) in _MARK_AND_LEVEL.items() if level is Level.CRITICAL)
 """The results for which `backup check` exits with 1."""
 
@@ -209,7 +216,8 @@ def _check_lines(rows: tuple[FreshnessRow, ...], page: Page) -> list[str]:
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def _check(rows: tuple[FreshnessRow, ...]) -> Check:
+def _monitoring_result(rows: tuple[FreshnessRow, ...]) -> Check:
+    """Summarize the rows of `backup check` for monitoring output, such as `-o nagios`."""
     level = max((_MARK_AND_LEVEL[row.freshness][1] for row in rows), default=Level.OK)
     stale_clusters = [f"{row.cluster_id} {row.freshness}" for row in rows if row.freshness in STALE]
     oldest_seconds = max((row.age_seconds or 0 for row in rows), default=0)
@@ -244,7 +252,7 @@ CHECK: View[tuple[FreshnessRow, ...]] = View(
     lines=_check_lines,
     names=lambda rows: [row.cluster_id for row in rows],
     items=lambda rows: rows,
-    check=_check,
+    check=_monitoring_result,
 )
 
 

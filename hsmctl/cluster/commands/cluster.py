@@ -1,4 +1,9 @@
-"""`cluster list` and `cluster show`; the other verbs are imported when they are used."""
+"""The commands `cluster list` and `cluster show`, and the `cluster` command group.
+
+Both commands only read. They convert AWS's description of a cluster to the dataclasses below, which are also the JSON
+output; a `View` ties each to its schema name and its text form. `cluster list` can query several regions and contexts
+(named configurations) in parallel. The group's other commands are imported from their modules only when they are used.
+"""
 
 from __future__ import annotations
 
@@ -101,7 +106,7 @@ class ClusterDetails:
 
 
 def cluster_row(cluster: Cluster, context: str | None = None) -> ClusterRow:
-    """The output row of a cluster."""
+    """Return the output row of a cluster; `context` is given if several contexts are listed."""
     return ClusterRow(
         cluster_id=cluster.cluster_id,
         name=cluster.tags.get("Name"),
@@ -119,12 +124,12 @@ def cluster_row(cluster: Cluster, context: str | None = None) -> ClusterRow:
 
 
 def worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
-    """The rows, those with problems first."""
+    """Sort the rows so that clusters with problems come first."""
     return tuple(sorted(rows, key=lambda row: (list(Mark).index(_mark(row)), row.cluster_id)))
 
 
 def _mark(row: ClusterRow) -> Mark:
-    """The mark of a cluster: bad without an active HSM, partial if some HSMs are not active."""
+    """Return a cluster's status symbol: bad without an ACTIVE HSM, partial if some are not ACTIVE."""
     state = ClusterState(row.state)
     if state.in_service and not row.hsms_active:
         return Mark.BAD
@@ -143,7 +148,7 @@ def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:
         Column(title="REGION", cell=lambda row: row.region, wide=one_region),
         Column(title="STATE", cell=lambda row: row.state.upper()),
         Column(title="HSMS", cell=lambda row: f"{row.hsms_active}/{row.hsms_total}", right=True),
-        Column(title="AZS", cell=lambda row: _zones(row.zones)),
+        Column(title="AZS", cell=lambda row: _zone_counts_text(row.zones)),
         Column(title="TYPE", cell=lambda row: row.hsm_type),
         Column(title="MODE", cell=lambda row: row.mode),
         Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
@@ -152,8 +157,8 @@ def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def _zones(zones: Mapping[str, int]) -> str:
-    """The number of HSMs in each zone, by the zone's last letter: `a:1 b:1 c:1`."""
+def _zone_counts_text(zones: Mapping[str, int]) -> str:
+    """Format the number of HSMs in each zone, by the zone's last letter: `a:1 b:1 c:1`."""
     return " ".join(f"{zone[-1:]}:{count}" for zone, count in zones.items())
 
 
@@ -191,7 +196,7 @@ def _show_lines(cluster: ClusterDetails, page: Page) -> list[str]:
 
 
 def _backups_text(cluster: ClusterDetails, page: Page) -> str:
-    """The number of backups, the age of the newest and the retention."""
+    """Format the number of backups, the age of the newest and the retention."""
     parts = []
     if cluster.backups is not None:
         parts.append(f"{cluster.backups} READY")
@@ -290,7 +295,7 @@ _CERTIFICATE_NAMES = {
 
 
 def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails, tuple[str, ...]]:
-    """All details of a cluster, and warnings about what could not be read."""
+    """Return the output of `cluster show`, and warnings about what could not be read."""
     connection = session.connection
     hsms, health_warnings = hsm_output.read_hsm_rows(session, [cluster])
     warnings = list(health_warnings)
@@ -299,7 +304,7 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
         backups = connection.use(Backups).list(cluster.cluster_id)
     except HsmctlError as error:
         warnings.append(f"backups not read: {error}")
-    certificates, certificate_warnings = _certificates(session, cluster)
+    certificates, certificate_warnings = _certificate_rows(session, cluster)
     initialization = connection.initializations.load(cluster.cluster_id)
     if initialization.unverified:
         identity = "UNVERIFIED"
@@ -341,8 +346,8 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
     return document, (*warnings, *certificate_warnings)
 
 
-def _certificates(session: Session, cluster: Cluster) -> tuple[tuple[ClusterCertificateRow, ...], tuple[str, ...]]:
-    """The cluster's certificates, and warnings about those that could not be read."""
+def _certificate_rows(session: Session, cluster: Cluster) -> tuple[tuple[ClusterCertificateRow, ...], tuple[str, ...]]:
+    """Return the rows of the cluster's certificates, and warnings about unreadable ones."""
     certificate_checker = session.connection.use(CertificateChecker)
     rows = []
     warnings = []
@@ -393,20 +398,20 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
         if isinstance(listing.outcome, Ok):
             rows += [cluster_row(cluster, context or None) for cluster in listing.outcome.value]
         elif isinstance(listing.outcome, Failed):
-            error = _explained(listing.outcome.error, accepted_elsewhere=context in accepted_contexts)
+            error = _explain_disabled_region(listing.outcome.error, accepted_elsewhere=context in accepted_contexts)
             errors.append(error)
             warnings.append(f"{listing.source} could not be listed: {error}")
     listed_regions = ",".join(dict.fromkeys(source.region for source in sources))
     code = _exit_code(listings, errors)
     view = LIST
-    answered = [listing.source for listing in listings if isinstance(listing.outcome, Ok)]
-    if answered and not rows:
-        locations = session.locations((source.context, source.region) for source in answered)
+    successful_sources = [listing.source for listing in listings if isinstance(listing.outcome, Ok)]
+    if successful_sources and not rows:
+        locations = session.locations((source.context, source.region) for source in successful_sources)
         view = replace(LIST, nothing=f"no clusters in {locations}")
     return session.show(view, worst_first(rows), region=listed_regions, warnings=tuple(warnings), code=code)
 
 
-def _explained(error: HsmctlError, *, accepted_elsewhere: bool) -> HsmctlError:
+def _explain_disabled_region(error: HsmctlError, *, accepted_elsewhere: bool) -> HsmctlError:
     """Name the real reason if a region refuses credentials that another region of the same context accepts."""
     if accepted_elsewhere and isinstance(error, Denied) and error.what == UNKNOWN_CREDENTIALS:
         return Denied(NOT_ENABLED, error.why, error.hint)

@@ -1,4 +1,10 @@
-"""`cluster create`, `delete`, `wait`, `tag`, `untag`, `modify` and `scale`."""
+"""The commands `cluster create`, `delete`, `wait`, `tag`, `untag`, `modify` and `scale`.
+
+Except for `wait`, each passes `run_change` a function that gets a plan from the service `Clusters` or `Hsms`;
+`run_change` shows the plan, asks for confirmation and runs it. The decorator `@changes` adds the common options such as
+`--dry-run`. `@override_options` adds `--allow-…` options, whose reasons for overriding safety checks arrive as
+`waivers`.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +67,7 @@ _CREATION_OPTIONS = (
 
 
 def creation_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options of a new cluster; the command gets them as `new`."""
+    """Decorate a command with the options of a new cluster, which it gets as a `NewCluster` in `new`."""
 
     @functools.wraps(function)
     def call(
@@ -141,12 +147,12 @@ def wait(session: Session, cluster: str | None, state: str) -> int:
     selected = session.connection.account.only(cluster)
     session.out.risk = risk_of(selected)
 
-    def done(current: Cluster) -> bool:
+    def has_reached_state(current: Cluster) -> bool:
         session.out.risk = risk_of(current)  # for a time-out and Ctrl-C too
         hsms_are_changing = any(hsm.state.endswith("in_progress") for hsm in current.hsms)
         return current.state == state and not hsms_are_changing
 
-    cluster_wait = session.connection.use(Clusters).wait(selected.cluster_id, done, seconds_left())
+    cluster_wait = session.connection.use(Clusters).wait(selected.cluster_id, has_reached_state, seconds_left())
     waited(session, cluster_wait)
     session.out.say_risk()
     session.out.say(f"{selected.cluster_id} is {state}")

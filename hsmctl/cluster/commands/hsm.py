@@ -1,4 +1,9 @@
-"""`hsm`: list, add, remove and replace HSMs."""
+"""The `hsm` commands: list, add, remove and replace HSMs, and wait for them.
+
+A command that changes something gets its plan from the service `Hsms`. `session.with_guards` adds the checks that
+clients can still connect and that no last copy of a key is lost; `run_change` then shows the plan, asks for
+confirmation and runs it. `waivers` holds the operator's reasons for overriding checks, from the `--allow-…` options.
+"""
 
 from __future__ import annotations
 
@@ -156,9 +161,9 @@ def replace_hsm(
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         replacement = session.with_guards(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
-        replacement = _ready_for_waiver(replacement, selected, old_hsm.hsm_id)
+        replacement = _prepare_for_unequal_counts(replacement, selected, old_hsm.hsm_id)
         safety_checks = session.connection.use(SafetyChecks)
-        if not _only_lacks_counts(replacement) or not safety_checks.has_failed(selected, old_hsm):
+        if not _is_refused_only_for_unknown_keys(replacement) or not safety_checks.has_failed(selected, old_hsm):
             return replacement
         waiver = {_ALLOW_UNEQUAL: "it has failed"}
         again = Command("hsm replace", old_hsm.hsm_id, cluster=selected.cluster_id, options=waiver, repeats=True)
@@ -171,8 +176,12 @@ def replace_hsm(
     return run_change(session, options, plan, reads_ahead=True)
 
 
-def _ready_for_waiver(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
-    """Prepare a plan that needs unequal HSMs allowed: it does not wait for the old one; a window can waive it."""
+def _prepare_for_unequal_counts(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
+    """Adapt a replacement plan that can only run with `--allow-unequal`; return others unchanged.
+
+    The adapted plan does not wait for the `replaced` HSM to have the same key count as the others. So it can still
+    finish if the operator waives the check afterwards in the terminal UI.
+    """
     if not any(check.waiver == _ALLOW_UNEQUAL for check in plan.unmet):
         return plan
     wait_for_all = compare_counts_step(cluster)
@@ -180,22 +189,25 @@ def _ready_for_waiver(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
     return replace(plan, steps=steps)
 
 
-def _only_lacks_counts(plan: Plan) -> bool:
+def _is_refused_only_for_unknown_keys(plan: Plan) -> bool:
     """Return whether the plan is refused, and only because keys could not be counted or listed."""
     return bool(plan.unmet) and all(check.unknown and check.waiver == _ALLOW_UNEQUAL for check in plan.unmet)
 
 
 def _with_one_fix(plan: Plan, fix: Fix) -> Plan:
-    """Give the plan's first failed check this fix; those of the others advise waiting, which does not help."""
+    """Return the plan with this fix on its first failed check, and no fix on other failed checks.
 
-    def advised(check: Precondition) -> Precondition:
+    Their own fixes advise waiting, which does not help with a failed HSM.
+    """
+
+    def replace_fix(check: Precondition) -> Precondition:
         if check.met:
             return check
         if check == plan.unmet[0]:
             return replace(check, fix=str(fix))
         return replace(check, fix="")
 
-    steps = tuple(replace(step, preconditions=tuple(map(advised, step.preconditions))) for step in plan.steps)
+    steps = tuple(replace(step, preconditions=tuple(map(replace_fix, step.preconditions))) for step in plan.steps)
     return replace(plan, steps=steps)
 
 

@@ -1,4 +1,8 @@
-"""The rows and the table of HSMs, used by `hsm list` and `cluster show`."""
+"""Builds the list of HSMs that `hsm list` and `cluster show` print.
+
+`read_hsm_rows` combines AWS's description of each HSM with its health from CloudWatch. The rows are the JSON output,
+and `hsm_table` formats them as text.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,7 @@ class HsmRow:
 
 
 def read_hsm_rows(session: Session, clusters: Sequence[Cluster]) -> tuple[tuple[HsmRow, ...], tuple[str, ...]]:
-    """The HSMs of these clusters with their health, and a warning if that could not be read."""
+    """Return a row for each HSM of these clusters, and a warning if their health could not be read."""
     cluster_ids = {hsm.hsm_id: cluster.cluster_id for cluster in clusters for hsm in cluster.active_hsms}
     if not cluster_ids or session.out.format is Format.NAME:
         return _rows(clusters, {}), ()
@@ -83,7 +87,7 @@ def _mark(row: HsmRow) -> Mark:
 
 
 def hsm_table(rows: Sequence[HsmRow], page: Page) -> list[str]:
-    """The HSMs, with their clusters if there are several."""
+    """Format the rows as the lines of a table, with a cluster column if there are several clusters."""
     is_one_cluster = len(page.clusters.by_id) < 2
     name = page.clusters.full if page.wide else page.clusters.short
     columns: tuple[Column[HsmRow], ...] = (

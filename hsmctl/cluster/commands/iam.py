@@ -1,4 +1,10 @@
-"""`iam policy`: print the IAM policy for a kind of work."""
+"""The command `iam policy`, which prints a least-privilege IAM policy for one kind of work.
+
+The kind of work is a `PolicyRole`, such as viewer or scaler. This module validates the options and joins the role's
+basic statements with those for what the settings name: passwords stored in AWS, roles in other accounts, and the team's
+shared state in S3. A *sink* is a secret or parameter in which hsmctl may also save a password. The policy is only
+printed; nothing is created in AWS.
+"""
 
 from __future__ import annotations
 
@@ -42,8 +48,8 @@ _logger = logging.getLogger(__name__)
 _PRIVATE_NETWORKS = tuple(
     map(ip_network, ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"))
 )
-_TOO_WIDE = {4: 8, 6: 16}
-"""By IP version, the prefix length of a range that is not one company's network."""
+_TOO_WIDE_PREFIX_LENGTH = {4: 8, 6: 16}
+"""By IP version, the prefix length up to which a range is too wide to be one company's network."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,21 +125,23 @@ def show_policy(
     of the IAM role; for a machine, which has no MFA, name its network with --from.
     """
     role = PolicyRole(policy_name)
-    partition = _partition(partition, within, session.stored.context.region or "", state_key)
+    partition = _choose_partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
     if role is PolicyRole.NETWORK and cloudwatch:
         raise UsageError("--cloudwatch", "the network policy allows no check", "use the viewer policy")
     if role is PolicyRole.NETWORK:  # its account has none of the context's passwords or state
         return session.show_local(POLICY, Policy(role=policy_name, statements=policy(PolicyRole.NETWORK, scope)))
     sink_sources = _aws_sources("--sink", sinks)
-    readable = _aws_sources("--secret", secrets)
+    secret_sources = _aws_sources("--secret", secrets)
     unsure_users = users_of_unknown_role(role, session.stored.context)
     hsm_roles = _hsm_roles(session) if unsure_users else {}
     crypto_users = {user for user in unsure_users if hsm_roles.get(user) == {Role.CRYPTO_USER}}
-    for_passwords = password_statements(role, scope, session.stored.context, sink_sources, crypto_users, readable)
+    password_access = password_statements(
+        role, scope, session.stored.context, sink_sources, crypto_users, secret_sources
+    )
     other_accounts = session.stored.context.accounts
     role_arns = [entry.role_arn(partition, other) for other, entry in other_accounts.items() if entry.role]
-    statements = (*policy(role, scope), *for_passwords, *account_statements(role, role_arns))
+    statements = (*policy(role, scope), *password_access, *account_statements(role, role_arns))
     if cloudwatch:
         statements = (*statements, PUBLISH_METRICS)
     url = session.stored.context.state
@@ -141,7 +149,10 @@ def show_policy(
         url = state_url(state, "--state")
     if url:
         statements = (*statements, *state_statements(role, scope, url, state_key))
-    statements = (*statements, *network_statements(statements, [_network(network) for network in networks]))
+    statements = (
+        *statements,
+        *network_statements(statements, [_parse_source_network(network) for network in networks]),
+    )
     warnings = tuple(policy_warnings(role, scope))
     if unknown_users := sorted(unsure_users - hsm_roles.keys()):
         warnings += (
@@ -155,7 +166,10 @@ noun = Noun("iam", "Print IAM policies.", show_policy)
 
 
 def _aws_sources(option: str, places: tuple[str, ...]) -> list[Source]:
-    """Return the secrets and parameters that an option names, for every cluster."""
+    """Parse an option's Secrets Manager and SSM locations; the cluster placeholder becomes `*`.
+
+    Raises UsageError if a location is of another kind.
+    """
     sources = [source for place in places if (source := aws_source(place.replace(PLACEHOLDER, "*")))]
     if len(sources) < len(places):
         raise UsageError(option, "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
@@ -163,7 +177,10 @@ def _aws_sources(option: str, places: tuple[str, ...]) -> list[Source]:
 
 
 def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
-    """Return each user's roles in the context's clusters; empty unless client hosts list the users of all."""
+    """Return, by user name, the roles that each HSM user has in the context's clusters.
+
+    The users are listed through client hosts. The result is empty if there is no client host, or if a listing fails.
+    """
     roles: dict[str, set[str]] = {}
     if not has_client_host(session.stored.context):
         return roles
@@ -180,7 +197,7 @@ def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
     return roles
 
 
-def _network(text: str) -> str:
+def _parse_source_network(text: str) -> str:
     """Return a value of --from as IAM needs it; raises UsageError if it would lock the role out, or stop nobody."""
     if re.fullmatch(r"vpc-[0-9a-f]+", text):
         return text
@@ -192,28 +209,28 @@ def _network(text: str) -> str:
         raise UsageError(what, "it is neither an address range nor the id of a VPC", hint) from None
     if network.is_loopback or any(network.network_address in private for private in _PRIVATE_NETWORKS):
         raise UsageError(what, "IAM never sees a private address as the source", hint)
-    if network.prefixlen <= _TOO_WIDE[network.version]:
+    if network.prefixlen <= _TOO_WIDE_PREFIX_LENGTH[network.version]:
         raise UsageError(what, "this range is too wide to keep strangers out", hint)
     return str(network)
 
 
-def _partition(partition: str, within: str, own_region: str, state_key: str) -> str:
+def _choose_partition(partition: str, region_option: str, context_region: str, state_key: str) -> str:
     """Return the partition of the policy's ARNs; raises UsageError if the options name different ones."""
-    by_option = {}
-    if "*" not in within:
-        by_option[f"--in {within}"] = partition_of(within)
-    by_option[f"--partition {partition}"] = partition.strip("*")
+    partition_by_option = {}
+    if "*" not in region_option:
+        partition_by_option[f"--in {region_option}"] = partition_of(region_option)
+    partition_by_option[f"--partition {partition}"] = partition.strip("*")
     if state_key.startswith("arn:"):
-        by_option["--state-key"] = state_key.split(":")[1].strip("*")
-    by_option = {option: name for option, name in by_option.items() if name}
-    if len(set(by_option.values())) > 1:
-        why = ", ".join(f"{option} means {name}" for option, name in by_option.items())
+        partition_by_option["--state-key"] = state_key.split(":")[1].strip("*")
+    partition_by_option = {option: name for option, name in partition_by_option.items() if name}
+    if len(set(partition_by_option.values())) > 1:
+        why = ", ".join(f"{option} means {name}" for option, name in partition_by_option.items())
         raise UsageError("the options name different partitions", why, "correct one of them, or leave it out")
-    region = own_region if within == "*" else within
-    return partition or next(iter(by_option.values()), partition_of(region))
+    region = context_region if region_option == "*" else region_option
+    return partition or next(iter(partition_by_option.values()), partition_of(region))
 
 
-def _lines(role_policy: Policy, _: Page) -> list[str]:
+def _policy_lines(role_policy: Policy, _: Page) -> list[str]:
     """Return the policy as IAM's JSON."""
     statements = [_iam_statement(statement) for statement in role_policy.statements]
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2).splitlines()
@@ -239,7 +256,7 @@ def _allowed_actions(role_policy: Policy) -> list[str]:
 POLICY: View[Policy] = View(
     schema="iam.policy@1",
     document=Policy,
-    lines=_lines,
+    lines=_policy_lines,
     names=_allowed_actions,
     items=lambda role_policy: role_policy.statements,
 )

@@ -1,4 +1,8 @@
-"""The answer of a check that needs HSMs, for a cluster that is parked."""
+"""Ends a check early, with success, if the cluster is parked.
+
+A *parked* cluster was scaled to zero HSMs on purpose, and its keys are in a backup. Commands that need HSMs for their
+check call `end_if_parked` first, so that monitoring raises no alarm for such a cluster.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ class ParkedCluster:
 
 
 def end_if_parked(session: Session, cluster: Cluster) -> None:
-    """Say that a parked cluster was not checked, and end the command with exit code 0."""
+    """If the cluster is parked, print that nothing was checked and exit with code 0; else do nothing."""
     parking = session.connection.use(ParkedClusters).parking(cluster)
     if parking is None:
         return

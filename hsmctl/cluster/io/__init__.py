@@ -1,1 +1,1 @@
-"""What cluster asks of the outside world."""
+"""The AWS calls, file access and X.509 code behind the cluster services."""

@@ -1,4 +1,8 @@
-"""Approval bundles as files. Approvers sign the file itself, or copies next to it."""
+"""Reads and writes approval bundles, the files that carry a quorum token to its approvers.
+
+The command that needs approval writes a bundle and polls it with `collect`. Approvers add their signatures with `quorum
+sign`, either to the file itself or to copies in the same folder.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The audit logs of HSMs in CloudWatch Logs (user guide, get-hsm-audit-logs-using-cloudwatch)."""
+"""Fetches and parses the HSMs' audit log entries from CloudWatch Logs.
+
+A cluster has one log group, with a stream for each HSM (user guide, get-hsm-audit-logs-using-cloudwatch). This module
+makes single, bounded queries; `AuditLogs` in `cluster/audit_logs.py` decides which ones a large log needs.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ class AuditLogEntries:
     unreadable_texts: Sequence[str] = ()
     """The first few of those events."""
     cut_at: datetime | None = None
-    """The time up to which there may be more; None if these are all."""
+    """The time before which further entries may be unread; None if the whole period was read."""
 
 
 _STREAM_TIME_DELAY = timedelta(hours=2)
@@ -40,15 +44,15 @@ class AwsAuditLog(Service):
     """Reads the audit logs of a cluster's HSMs from CloudWatch Logs."""
 
     def streams(self, cluster_id: str, since: datetime) -> tuple[str, ...]:
-        """Return the HSMs with log entries since then, and the cluster if its certificate storage has some.
+        """Return the names of the log streams that may have entries after `since`.
 
-        Raises:
-            Conflict: there is no log group.
-            Denied: IAM does not allow logs:DescribeLogStreams.
-            Unreachable: CloudWatch Logs did not answer.
+        A stream is named after its HSM's id; that of certificate storage is named after the cluster's id.
+
+        Raises Conflict if there is no log group, Denied if IAM does not allow logs:DescribeLogStreams, and Unreachable
+        if CloudWatch Logs did not answer.
         """
         oldest = (since - _STREAM_TIME_DELAY).timestamp() * 1000
-        request: dict[str, Any] = {"logGroupName": _group(cluster_id)}
+        request: dict[str, Any] = {"logGroupName": _log_group_name(cluster_id)}
         hsm_ids: list[str] = []
         with translated("logs:DescribeLogStreams"):
             try:
@@ -64,7 +68,7 @@ class AwsAuditLog(Service):
                     request["nextToken"] = page["nextToken"]
             except self.aws.client("logs").exceptions.ResourceNotFoundException as error:
                 raise Conflict(
-                    f"no log group {_group(cluster_id)}",
+                    f"no log group {_log_group_name(cluster_id)}",
                     "CloudHSM has not delivered audit logs for this cluster",
                     "check that the role AWSServiceRoleForCloudHSM exists and may create log groups",
                 ) from error
@@ -91,18 +95,18 @@ class AwsAuditLog(Service):
             request = _request(cluster_id, hsm_id, max(since, _NEWEST_FIRST_SINCE), until, search)
             events, has_more = self._events({**request, "startFromHead": False}, most)
             if has_more:
-                cut_at = min(filter(None, map(_time_of, events)), default=until)
+                cut_at = min(filter(None, map(_event_time, events)), default=until)
         if since < _NEWEST_FIRST_SINCE and not cut_at:
             end = min(until, _NEWEST_FIRST_SINCE - timedelta(milliseconds=1))
             older, has_more = self._events(_request(cluster_id, hsm_id, since, end, search), most)
-            if has_more:  # they are not the newest
+            if has_more:  # these came oldest first, so the newest are missing
                 cut_at = end
             else:
                 events += reversed(older)
         entries = []
         unreadable = []
         for event in reversed(events):
-            if parsed := _entry(event["message"]):
+            if parsed := _parse_entry_or_none(event["message"]):
                 entries.append(parsed)
             else:
                 unreadable.append(event["message"])
@@ -115,7 +119,7 @@ class AwsAuditLog(Service):
         """Return the first entry of a period, if it can be parsed; raises as `entries` does."""
         events, _ = self._events(_request(cluster_id, hsm_id, since, until, EVERYTHING), 1)
         if events:
-            return _entry(events[0]["message"])
+            return _parse_entry_or_none(events[0]["message"])
         return None
 
     def _events(self, request: dict[str, Any], most: int) -> tuple[list[Mapping[str, Any]], bool]:
@@ -133,7 +137,7 @@ class AwsAuditLog(Service):
 
 def _request(cluster_id: str, hsm_id: str, since: datetime, until: datetime, search: LogSearch) -> dict[str, Any]:
     request = {
-        "logGroupName": _group(cluster_id),
+        "logGroupName": _log_group_name(cluster_id),
         "logStreamNames": [hsm_id],
         "startTime": max(0, round(since.timestamp() * 1000)),
         "endTime": max(0, round(until.timestamp() * 1000)),
@@ -143,20 +147,20 @@ def _request(cluster_id: str, hsm_id: str, since: datetime, until: datetime, sea
     return request
 
 
-def _time_of(event: Mapping[str, Any]) -> datetime | None:
+def _event_time(event: Mapping[str, Any]) -> datetime | None:
     """Return the time by which CloudWatch Logs sorts an event; that of its entry if the answer has none."""
     if "timestamp" in event:
         return datetime.fromtimestamp(event["timestamp"] / 1000, UTC)
-    if parsed := _entry(event["message"]):
+    if parsed := _parse_entry_or_none(event["message"]):
         return parsed.at
     return None
 
 
-def _group(cluster_id: str) -> str:
+def _log_group_name(cluster_id: str) -> str:
     return f"/aws/cloudhsm/{cluster_id}"
 
 
-def _entry(text: str) -> AuditEntry | None:
+def _parse_entry_or_none(text: str) -> AuditEntry | None:
     """Return the audit entry, or None if the text is not one."""
     try:
         return entry(text)

@@ -1,4 +1,8 @@
-"""Changes backups with cloudhsmv2. A change is sent once; reads are retried."""
+"""The cloudhsmv2 calls that copy, delete, undelete, retain and share backups.
+
+The service `Backups` calls them from the steps of its plans. A request that changes something is sent only once; reads
+are retried. `translated` turns boto3's exceptions into hsmctl's errors.
+"""
 
 from __future__ import annotations
 
@@ -14,34 +18,37 @@ from hsmctl.connection import Service
 
 
 class AwsBackups(Service):
-    """Changes to the backups of this region, and their copies in other regions."""
+    """Changes the backups of this region, and reads their copies and their sharing."""
 
     def copy(self, backup_id: str, region: str) -> None:
         """Start a copy to another region; AWS does not return the id of the copy."""
         with translated("cloudhsm:CopyBackupToRegion"):
-            self._changes.copy_backup_to_region(BackupId=backup_id, DestinationRegion=region)
+            self._client_for_changes.copy_backup_to_region(BackupId=backup_id, DestinationRegion=region)
 
     def copies(self, backup_id: str, region: str) -> tuple[Backup, ...]:
-        """The copies of a backup in another region."""
-        return self._described(region, Filters={"sourceBackupIds": [backup_id]})
+        """Return the copies of a backup in another region."""
+        return self._describe_backups(region, Filters={"sourceBackupIds": [backup_id]})
 
     def delete(self, backup_id: str) -> None:
         """Delete the backup; AWS keeps it for 7 days."""
         with translated("cloudhsm:DeleteBackup"):
-            self._changes.delete_backup(BackupId=backup_id)
+            self._client_for_changes.delete_backup(BackupId=backup_id)
 
     def restore(self, backup_id: str) -> None:
         """Cancel a pending deletion."""
         with translated("cloudhsm:RestoreBackup"):
-            self._changes.restore_backup(BackupId=backup_id)
+            self._client_for_changes.restore_backup(BackupId=backup_id)
 
     def retain(self, backup_id: str, *, for_ever: bool) -> None:
         """Exempt the backup from the retention policy, or apply the policy again."""
         with translated("cloudhsm:ModifyBackupAttributes"):
-            self._changes.modify_backup_attributes(BackupId=backup_id, NeverExpires=for_ever)
+            self._client_for_changes.modify_backup_attributes(BackupId=backup_id, NeverExpires=for_ever)
 
     def policy(self, arn: str) -> str | None:
-        """The backup's resource policy as JSON, or None; AWS can answer with an error if there is none."""
+        """Return the backup's resource policy as JSON, or None if it has none.
+
+        AWS can answer with an error if there is no policy; that also gives None.
+        """
         try:
             with translated("cloudhsm:GetResourcePolicy"):
                 policy: str | None = self.aws.client("cloudhsmv2").get_resource_policy(ResourceArn=arn).get("Policy")
@@ -53,20 +60,20 @@ class AwsBackups(Service):
         """Set the backup's resource policy; None deletes it."""
         if policy is None:
             with translated("cloudhsm:DeleteResourcePolicy"):
-                self._changes.delete_resource_policy(ResourceArn=arn)
+                self._client_for_changes.delete_resource_policy(ResourceArn=arn)
             return
         with translated("cloudhsm:PutResourcePolicy"):
-            self._changes.put_resource_policy(ResourceArn=arn, Policy=policy)
+            self._client_for_changes.put_resource_policy(ResourceArn=arn, Policy=policy)
 
     def shared(self) -> tuple[Backup, ...]:
-        """The backups that other accounts share with this one."""
-        return self._described(self.account.region, Shared=True)
+        """Return the backups that other accounts share with this one."""
+        return self._describe_backups(self.account.region, Shared=True)
 
-    def _described(self, region: str, **request: object) -> tuple[Backup, ...]:
+    def _describe_backups(self, region: str, **request: object) -> tuple[Backup, ...]:
         with translated(f"cloudhsm:DescribeBackups in {region}"):
             answer_pages = pages(self.aws.client("cloudhsmv2", region).describe_backups, **request)
             return tuple(answers.backup(raw) for page in answer_pages for raw in page["Backups"])
 
     @cached_property
-    def _changes(self) -> Any:  # noqa: ANN401 - one client for all operations
+    def _client_for_changes(self) -> Any:  # noqa: ANN401 - one client for all operations
         return self.aws.changing()

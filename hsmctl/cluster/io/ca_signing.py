@@ -1,7 +1,8 @@
-"""Creates CAs and signs CSRs by CloudHSM's rules for a cluster's CA (user guide, initialize-cluster).
+"""Creates a customer CA, and signs a cluster's CSR with it during initialization.
 
-A new CA is a self-signed root with Basic Constraints, EC P-384 or RSA 3072, SHA-384, valid for 3652 days; its key is
-encrypted PKCS #8.
+The certificates follow CloudHSM's rules (user guide, initialize-cluster). A new CA is a self-signed root with Basic
+Constraints, EC P-384 or RSA 3072 and SHA-384, valid for 3652 days; its key is encrypted PKCS #8. No file is read or
+written here. In all functions, `moment` is the current time and `authority` is the CA's certificate in PEM.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.secret import Secret
 
-_LIFE = timedelta(days=3652)
+_CA_VALIDITY = timedelta(days=3652)
 
 _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
@@ -31,10 +32,10 @@ def create_ca(common_name: str, passphrase: Secret, moment: datetime, *, rsa_key
         key = ec.generate_private_key(ec.SECP384R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     certificate = (
-        _certificate(name, key.public_key(), moment, moment + _LIFE)
+        _certificate_builder(name, key.public_key(), moment, moment + _CA_VALIDITY)
         .issuer_name(name)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(_SIGNS_CERTIFICATES, critical=True)
+        .add_extension(_CA_KEY_USAGE, critical=True)
         .sign(key, hashes.SHA384())
     )
     encryption = serialization.BestAvailableEncryption(passphrase.reveal().encode())
@@ -56,8 +57,12 @@ def sign_csr(csr: str, authority: bytes, key: bytes, passphrase: Secret, moment:
 
 
 def matching_key(authority: bytes, key: bytes, passphrase: Secret) -> _Key:
-    """Decrypt the key of a CA's certificate; raises the errors of `sign_csr`."""
-    private_key = _decrypted_key(key, passphrase)
+    """Decrypt a CA's private key, check that it matches the CA's certificate, and return it.
+
+    Raises Denied if the passphrase is wrong, and Conflict if the key does not match, is not encrypted, or is neither
+    RSA nor EC.
+    """
+    private_key = _decrypt_key(key, passphrase)
     if private_key.public_key() != x509.load_pem_x509_certificate(authority).public_key():
         raise Conflict(
             "the CA's files do not match", "the private key does not match the certificate", "restore both files"
@@ -75,7 +80,7 @@ def issued(
     """Sign a request with the issuer's key, which can be on a token; returns the certificate, PEM."""
     identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
     certificate = (
-        _certificate(request.subject, request.public_key(), moment, issuer.not_valid_after_utc)
+        _certificate_builder(request.subject, request.public_key(), moment, issuer.not_valid_after_utc)
         .issuer_name(issuer.subject)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(identifier, critical=False)
@@ -106,7 +111,7 @@ def requested(csr: str) -> x509.CertificateSigningRequest:
     return request
 
 
-def _decrypted_key(key: bytes, passphrase: Secret) -> _Key:
+def _decrypt_key(key: bytes, passphrase: Secret) -> _Key:
     """Decrypt the CA's key."""
     try:
         private_key = serialization.load_pem_private_key(key, passphrase.reveal().encode())
@@ -120,10 +125,13 @@ def _decrypted_key(key: bytes, passphrase: Secret) -> _Key:
     return private_key
 
 
-def _certificate(
+def _certificate_builder(
     subject: x509.Name, key: CertificatePublicKeyTypes, start: datetime, end: datetime
 ) -> x509.CertificateBuilder:
-    """The common parts of all certificates; valid from one day earlier, because a cluster's clock may be late."""
+    """Return a builder with the fields that all certificates have in common.
+
+    The validity begins one day before `start`, because a cluster's clock may be behind.
+    """
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -135,7 +143,7 @@ def _certificate(
     )
 
 
-_SIGNS_CERTIFICATES = x509.KeyUsage(
+_CA_KEY_USAGE = x509.KeyUsage(
     digital_signature=False,
     content_commitment=False,
     key_encipherment=False,

@@ -1,4 +1,9 @@
-"""Verifies X.509 certificate chains one certificate at a time, so that the error names the wrong one."""
+"""Verifies the certificate chains that prove that a new cluster's HSM is genuine hardware.
+
+Before a cluster is initialized, its HSM's certificate must chain to AWS's root and to the manufacturer's root, and the
+CSR must be for that HSM's key. The chains are verified one certificate at a time, so that an error names the wrong one.
+A failure raises Denied. Each successful check returns a `HardwareStatement`, a sentence for the operator.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +70,7 @@ def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) ->
         UsageError: the files hold no certificate.
         Denied: the files do not hold the root that is needed.
     """
-    roots = [NamedCertificate(name, certificate) for data in files for certificate in _certificates(data)]
+    roots = [NamedCertificate(name, certificate) for data in files for certificate in _parse_certificates(data)]
     if not roots:
         raise UsageError(f"the {name}", "the file holds no certificate", "give the root certificate as PEM or DER")
     issuer_name = issued.certificate.issuer
@@ -73,25 +78,25 @@ def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) ->
     if not candidates:
         why = f"the {issued.name} is issued by {issuer_name.rfc4514_string()}, and that {name} was not given"
         raise Denied("hardware not verified", why, f"{_MISSING_ROOT}; without it, do not initialize this cluster")
-    return next((root for root in candidates if _is_issued(issued, root)), candidates[0])
+    return next((root for root in candidates if _has_valid_signature(issued, root)), candidates[0])
 
 
 def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[Statement, ...]:
-    """Verify a chain from a self-signed root down; returns one sentence for each certificate.
+    """Verify a chain from its self-signed root down; return a statement for each certificate.
 
     An issuer may have expired after it issued: AWS's first root ends in April 2027, and its hardware stays genuine.
+    Such an issuer only adds a warning to the statements.
 
-    Raises:
-        Denied: the last certificate is not valid at `moment`, an issuer had expired when the last certificate began,
-            or a certificate was not issued by the one before it.
+    Raises Denied if the last certificate is not valid at `moment`, an intermediate issuer had expired when the last
+    certificate began, or a certificate was not issued by the one before it.
     """
     root = chain[0]
     last = chain[-1]
     _check_dates(last, moment)
     for named in chain[1:-1]:
-        _check_end(named, min(moment, last.certificate.not_valid_before_utc))
+        _check_not_expired(named, min(moment, last.certificate.not_valid_before_utc))
     _check_issued(root, root)
-    sentences = [Statement(f"the {root.name} is the one {_origin(root)}", sha256=root.fingerprint)]
+    sentences = [Statement(f"the {root.name} is the one {_describe_root_origin(root)}", sha256=root.fingerprint)]
     sentences += [warning for named in chain[:-1] for warning in _issuer_warnings(named, moment)]
     for issuer, issued in pairwise(chain):
         _check_authority(issuer)
@@ -120,7 +125,7 @@ def verify_csr(csr: str | None, owner: NamedCertificate) -> Statement:
     return Statement(f"the certificate signing request is for the key of the {owner.name} and signed by it")
 
 
-def _certificates(data: bytes) -> list[x509.Certificate]:
+def _parse_certificates(data: bytes) -> list[x509.Certificate]:
     """Return all certificates in a PEM or DER file; none if it holds something else."""
     try:
         # Marvell's roots of 2024 have the serial number 0, which RFC 5280 forbids.
@@ -132,8 +137,11 @@ def _certificates(data: bytes) -> list[x509.Certificate]:
         return []
 
 
-def _origin(root: NamedCertificate) -> str:
-    """Compare a root with the fingerprint that AWS publishes, if there is one."""
+def _describe_root_origin(root: NamedCertificate) -> str:
+    """Say whether the root is one that AWS publishes or only one that was given, to end a sentence.
+
+    Raises Denied if it has the name of a published root, but another fingerprint.
+    """
     names = [str(attribute.value) for attribute in root.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     published = [PUBLISHED_ROOTS[name] for name in names if name in PUBLISHED_ROOTS]
     if published and root.fingerprint not in published:
@@ -143,7 +151,7 @@ def _origin(root: NamedCertificate) -> str:
 
 def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[Statement]:
     """Report an issuer that has expired or soon will; its signatures on older certificates stay valid."""
-    _check_start(issuer, moment)
+    _check_already_valid(issuer, moment)
     end = issuer.certificate.not_valid_after_utc
     if moment > end:
         says = f"the {issuer.name} expired on {end:%Y-%m-%d}; its earlier signatures are accepted"
@@ -154,7 +162,7 @@ def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[Stateme
     return []
 
 
-def _is_issued(issued: NamedCertificate, issuer: NamedCertificate) -> bool:
+def _has_valid_signature(issued: NamedCertificate, issuer: NamedCertificate) -> bool:
     return is_issued_by(issued.certificate, issuer.certificate) and not weak_hash(issued.certificate)
 
 
@@ -162,7 +170,7 @@ def _check_issued(issued: NamedCertificate, issuer: NamedCertificate) -> None:
     """Refuse a certificate that names another issuer or was signed by another key, and a weak signature."""
     if hash_name := weak_hash(issued.certificate):
         raise _verification_error(f"the {issued.name} has a weak signature ({hash_name})")
-    if not _is_issued(issued, issuer):
+    if not _has_valid_signature(issued, issuer):
         issuer_name = "itself" if issued is issuer else f"the {issuer.name}"
         raise _verification_error(f"the {issued.name} is not issued by {issuer_name}")
 
@@ -179,16 +187,16 @@ def _check_authority(issuer: NamedCertificate) -> None:
 
 def _check_dates(named: NamedCertificate, moment: datetime) -> None:
     """Refuse a certificate that is not valid at the moment."""
-    _check_start(named, moment)
-    _check_end(named, moment)
+    _check_already_valid(named, moment)
+    _check_not_expired(named, moment)
 
 
-def _check_end(named: NamedCertificate, moment: datetime) -> None:
+def _check_not_expired(named: NamedCertificate, moment: datetime) -> None:
     if moment > named.certificate.not_valid_after_utc:
         raise _verification_error(f"the {named.name} expired on {named.certificate.not_valid_after_utc:%Y-%m-%d}")
 
 
-def _check_start(named: NamedCertificate, moment: datetime) -> None:
+def _check_already_valid(named: NamedCertificate, moment: datetime) -> None:
     if moment < named.certificate.not_valid_before_utc:
         raise _verification_error(
             f"the {named.name} is valid only from {named.certificate.not_valid_before_utc:%Y-%m-%d}"

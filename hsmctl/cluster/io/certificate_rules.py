@@ -1,8 +1,13 @@
-"""Checks CloudHSM's rules for the cluster certificate and its trust anchor (user guide, initialize-cluster).
+"""Checks a cluster's certificate and its trust anchor (the customer CA) against CloudHSM's rules.
 
-Keys: RSA of 2048, 3072 or 4096 bits or EC on P-256, P-384, P-521. Signatures: SHA-2. The trust anchor is a chain of at
-most 4 certificates and 16 KB, from the CA that signed up to a self-signed root; a single certificate has at most 8 KB.
-AWS KMS takes only 5000 characters as trust anchor of a key store, so a longer one gets a warning.
+The initialization runs these checks before it calls InitializeCluster, and a broken rule raises Conflict. `cluster
+show` uses the same class to describe certificates. The package cryptography is imported inside the functions because it
+loads slowly.
+
+The rules are those of the user guide (initialize-cluster). Keys are RSA of 2048, 3072 or 4096 bits, or EC on P-256,
+P-384 or P-521. Signatures use SHA-2. The trust anchor is a chain of at most 4 certificates and 16 KB, from the CA that
+signed up to a self-signed root; a single certificate has at most 8 KB. AWS KMS takes only 5000 characters as the trust
+anchor of a key store, so a longer one gets a warning.
 """
 
 from __future__ import annotations
@@ -47,7 +52,7 @@ class CertificateChecker:
 
     @classmethod
     def of(cls, _: Connection) -> Self:
-        """Return the adapter of a connection."""
+        """Create the checker for `Connection.use`; it needs nothing from the connection."""
         return cls()
 
     def fingerprint(self, document: str) -> str:
@@ -61,10 +66,11 @@ class CertificateChecker:
         return sha256(_parse_pem(document).public_bytes(Encoding.DER)).hexdigest()
 
     def describe(self, certificate: str) -> CertificateSummary:
-        """Return the main fields of a certificate; of a chain, those of the first and the earliest end.
+        """Return the main fields of a certificate.
 
-        Raises:
-            Conflict: the text is not a certificate.
+        For a chain, the fields are those of its first certificate, but the expiry is the earliest in the chain.
+
+        Raises Conflict if the text is not a certificate.
         """
         from cryptography import x509
 
@@ -100,7 +106,7 @@ class CertificateChecker:
         certificate = _parse_pem(signed)
         if not isinstance(request, x509.CertificateSigningRequest) or not isinstance(certificate, x509.Certificate):
             raise _refusal("a CSR and a certificate are needed, and one of the files holds something else")
-        if _key(request) != _key(certificate):
+        if _public_key_der(request) != _public_key_der(certificate):
             raise _refusal("the key of the signed certificate does not match the CSR")
         chain = _chain(anchor)
         _check_chain((certificate, *chain), moment)
@@ -111,7 +117,7 @@ class CertificateChecker:
         expires = min(_expiry_dates((certificate, *chain)))
         sentences = [
             f"the signed certificate has the CSR's key, SHA-256 {self.fingerprint(signed)}",
-            f"it is issued by {_name(chain[0])}, SHA-256 {self.fingerprint(anchor)}",
+            f"it is issued by {_subject_name(chain[0])}, SHA-256 {self.fingerprint(anchor)}",
             f"the chain ends in a self-signed root and is valid until {expires:%Y-%m-%d}",
         ]
         if len(anchor) > KMS_LIMIT:
@@ -192,19 +198,21 @@ def _check_chain(chain: Sequence[x509.Certificate], moment: datetime) -> None:
     """Refuse a chain with a wrong issuer, an expired certificate or a signature that is not SHA-2."""
     for issued, issuer in (*pairwise(chain), (chain[-1], chain[-1])):
         if not is_issued_by(issued, issuer):
-            raise _wrong_issuer(issued, issuer, chain)
+            raise _wrong_issuer_error(issued, issuer, chain)
     for certificate in chain:
         if not certificate.not_valid_before_utc <= moment <= certificate.not_valid_after_utc:
-            raise _refusal(f"{_name(certificate)} is not valid today")
+            raise _refusal(f"{_subject_name(certificate)} is not valid today")
         algorithm = certificate.signature_hash_algorithm
         hash_name = algorithm.name if algorithm else "none"
         if hash_name not in _HASHES:
-            raise _refusal(f"{_name(certificate)} is signed with {hash_name}, CloudHSM needs SHA-2")
+            raise _refusal(f"{_subject_name(certificate)} is signed with {hash_name}, CloudHSM needs SHA-2")
 
 
-def _wrong_issuer(issued: x509.Certificate, issuer: x509.Certificate, chain: Sequence[x509.Certificate]) -> Conflict:
-    issuer_name = "itself" if issued is issuer else _name(issuer)
-    why = f"{_name(issued)} is not issued by {issuer_name}"
+def _wrong_issuer_error(
+    issued: x509.Certificate, issuer: x509.Certificate, chain: Sequence[x509.Certificate]
+) -> Conflict:
+    issuer_name = "itself" if issued is issuer else _subject_name(issuer)
+    why = f"{_subject_name(issued)} is not issued by {issuer_name}"
     if any(certificate.subject == issued.issuer for certificate in chain):
         return _refusal(why)
     return Conflict(
@@ -215,6 +223,7 @@ def _wrong_issuer(issued: x509.Certificate, issuer: x509.Certificate, chain: Seq
 
 
 def _check_authority(authority: x509.Certificate) -> None:
+    """Refuse a CA whose key CloudHSM does not accept, or whose extensions do not make it a CA."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
@@ -222,28 +231,30 @@ def _check_authority(authority: x509.Certificate) -> None:
     is_accepted_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size in _BITS
     is_accepted_ec = isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES
     if not is_accepted_rsa and not is_accepted_ec:
-        raise _refusal(f"the key of {_name(authority)} is neither RSA 2048, 3072, 4096 nor EC P-256, P-384, P-521")
+        raise _refusal(
+            f"the key of {_subject_name(authority)} is neither RSA 2048, 3072, 4096 nor EC P-256, P-384, P-521"
+        )
     try:
         constraints = authority.extensions.get_extension_for_class(x509.BasicConstraints).value
     except x509.ExtensionNotFound:
         if len(authority.extensions):
-            raise _refusal(f"{_name(authority)} has extensions and no Basic Constraints") from None
+            raise _refusal(f"{_subject_name(authority)} has extensions and no Basic Constraints") from None
         return
     if not constraints.ca:
-        raise _refusal(f"{_name(authority)} is not a CA")
+        raise _refusal(f"{_subject_name(authority)} is not a CA")
 
 
 def _expiry_dates(chain: Sequence[x509.Certificate]) -> list[datetime]:
     return [certificate.not_valid_after_utc for certificate in chain]
 
 
-def _key(document: x509.Certificate | x509.CertificateSigningRequest) -> bytes:
+def _public_key_der(document: x509.Certificate | x509.CertificateSigningRequest) -> bytes:
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
     return document.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _name(certificate: x509.Certificate) -> str:
+def _subject_name(certificate: x509.Certificate) -> str:
     return certificate.subject.rfc4514_string() or "a certificate without a name"
 
 

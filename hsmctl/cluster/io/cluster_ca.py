@@ -1,4 +1,9 @@
-"""Checks that a CA certificate issued a cluster's certificate, and when that expires."""
+"""Reads the customer CA's certificate, and checks that it issued a cluster's certificate.
+
+The *customer CA* signed the cluster's certificate at initialization, and every client needs a copy to trust the HSMs.
+Its file is given with `--ca` or by the setting `customer_ca`. The code that installs or checks a client's copy uses
+this module to recognize a wrong or expiring CA.
+"""
 
 from __future__ import annotations
 
@@ -22,16 +27,16 @@ from hsmctl.connection import Connection
 
 
 class CustomerCas:
-    """Finds the CA of a cluster; `path` is the customer CA that the context names for it, or None."""
+    """Reads and checks a customer CA; `path` is the file that the settings name, or None."""
 
     @classmethod
     def of(cls, _: Connection) -> Self:
-        """Return the adapter for certificates that the caller has already."""
+        """Create an instance without a CA file, for `Connection.use`; the caller supplies the certificates."""
         return cls(None)
 
     @classmethod
     def for_cluster(cls, connection: Connection, cluster: Cluster | str | None) -> Self:
-        """Return the adapter for one cluster of a connection."""
+        """Create an instance with the CA file that the settings name for this cluster."""
         return cls(connection.context_of(cluster).customer_ca)
 
     def __init__(self, path: Path | None) -> None:

@@ -1,4 +1,8 @@
-"""Changes the backup retention, HSM type and tags of clusters with cloudhsmv2."""
+"""The cloudhsmv2 calls that change a cluster's backup retention, HSM type and tags.
+
+The service `Clusters` calls them from the steps of its plans. Each request is sent only once, and `translated` turns
+boto3's exceptions into hsmctl's errors.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Checks that the customer CA's certificate, which the context names, is at hand."""
+"""Checks that this machine has the certificate of the CA that signed a cluster's certificate.
+
+Clients need that certificate to connect, also to a cluster that is restored from a backup. Its file is named by the
+setting `customer_ca`. The X.509 code is imported only when the check runs, because it loads slowly.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +11,12 @@ from hsmctl.connection import Service
 
 
 class FileCustomerCa(Service):
-    """The customer CA's certificate that the context names."""
+    """Checks the file that the setting `customer_ca` names."""
 
     def located(self, cluster: Cluster) -> str:
-        """The certificate's path and fingerprint.
+        """Verify the cluster's customer CA, and return its path and fingerprint as a text for people.
 
-        Raises:
-            Conflict: there is no certificate, or it did not issue the cluster's certificate.
+        Raises Conflict if there is no certificate, or it did not issue the cluster's certificate.
         """
         from hsmctl.cluster.io.cluster_ca import CustomerCas, fingerprint, issuing_ca
 

@@ -1,4 +1,8 @@
-"""Reads the HSMs' CloudWatch metrics (user guide, hsm-metrics-cw)."""
+"""Reads the metrics that CloudHSM publishes in CloudWatch for each HSM (user guide, hsm-metrics-cw).
+
+They show health and key counts without a login, and are used by `hsm list` and the safety checks of changes, among
+others. A result is `Samples`: for each HSM id, the values with their times, oldest first.
+"""
 
 from __future__ import annotations
 
@@ -15,30 +19,28 @@ from hsmctl.connection import Service
 NAMESPACE = "AWS/CloudHSM"
 _MINUTE = 60
 _DAY = 86_400
-_MOST_QUERIES = 500
-"""The limit of one GetMetricData."""
+_MAX_QUERIES = 500
+"""The maximum number of queries in one GetMetricData request."""
 
 
 class AwsMetrics(Service):
     """The metrics of HSMs, from cloudwatch:GetMetricData."""
 
     def samples(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, span: timedelta) -> Samples:
-        """The values of a metric of these HSMs during the last `span`, oldest first.
+        """Return the values of a metric for these HSMs during the last `span`, oldest first.
 
         There is one value a minute, or the highest of each day if the span is more than a day.
 
-        Raises:
-            Denied: IAM does not allow cloudwatch:GetMetricData.
-            Unreachable: CloudWatch did not answer.
+        Raises Denied if IAM does not allow cloudwatch:GetMetricData, and Unreachable if CloudWatch did not answer.
         """
         return self.samples_across(dict.fromkeys(hsm_ids, cluster_id), metric, span)
 
     def samples_across(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
-        """The same for HSMs of several clusters; `hsms` has the cluster of each."""
-        parts = (
-            dict(islice(hsms.items(), start, start + _MOST_QUERIES)) for start in range(0, len(hsms), _MOST_QUERIES)
+        """Like `samples`, but for HSMs of several clusters; `hsms` maps each HSM id to its cluster's id."""
+        batches = (
+            dict(islice(hsms.items(), start, start + _MAX_QUERIES)) for start in range(0, len(hsms), _MAX_QUERIES)
         )
-        return {name: values for part in parts for name, values in self._read(part, metric, span).items()}
+        return {hsm_id: values for batch in batches for hsm_id, values in self._read(batch, metric, span).items()}
 
     def _read(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
         hsm_ids_by_query = {f"m{index}": hsm_id for index, hsm_id in enumerate(hsms)}
@@ -68,10 +70,10 @@ def _query(name: str, cluster_id: str, hsm_id: str, metric: str, period: int) ->
 
 def _samples(result: dict[str, Any]) -> list[Sample]:
     pairs = zip(result["Timestamps"], result["Values"], strict=True)
-    return [Sample(_in_utc(moment), value) for moment, value in pairs]
+    return [Sample(_to_utc(moment), value) for moment, value in pairs]
 
 
-def _in_utc(moment: datetime) -> datetime:
+def _to_utc(moment: datetime) -> datetime:
     if moment.tzinfo is None:
         return moment.replace(tzinfo=UTC)
     return moment.astimezone(UTC)

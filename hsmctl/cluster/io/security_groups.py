@@ -1,4 +1,9 @@
-"""Opens the security group of a cluster to its clients."""
+"""Reads and changes the inbound rules of a cluster's security group in EC2.
+
+Plans such as those of `client add` and `client remove` use it to let client hosts reach the HSMs' ports, and to take
+that back. A *peer* is what one rule allows: a CIDR prefix or the id of a security group. A *source* is how the settings
+locate a client host: the id of an instance, network interface, subnet or security group, or a prefix.
+"""
 
 from __future__ import annotations
 
@@ -18,34 +23,33 @@ from hsmctl.host.rules.probe import PORTS
 
 
 class AwsClusterGroups(Service):
-    """The security groups of clusters. A peer is a prefix or a security group. Methods raise Denied and Unreachable."""
+    """Makes the EC2 calls for clusters' security groups. All methods can raise Denied and Unreachable."""
 
     def addresses(self, region: str, source: str) -> tuple[str, ...]:
-        """The private addresses of an instance or interface; empty if it is not in this region."""
+        """Return the private addresses of an instance or interface; empty if it is not in this region."""
         filter_name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
         interfaces = self._interfaces(region, filter_name, source)
         return tuple(row["PrivateIpAddress"] for row in interfaces if "PrivateIpAddress" in row)
 
     def prefixes(self, source: str, region: str) -> tuple[str, ...]:
-        """The peers for a client's source: the prefixes of an instance, interface or subnet, else the source itself."""
+        """Return the peers for a source: the prefixes of an instance, interface or subnet, else the source."""
         if source.startswith("subnet-"):
             return tuple(self._subnet_prefixes(region, [source]).values())
         if source.startswith(("i-", "eni-")):
-            return tuple(map(_peer, self.addresses(region, source)))
-        return (_peer(source),)
+            return tuple(map(_parse_peer, self.addresses(region, source)))
+        return (_parse_peer(source),)
 
     def not_admitted(self, cluster: Cluster, peers: Sequence[str]) -> tuple[str, ...]:
-        """Those of the peers for which the cluster's group has no rule yet.
+        """Return those of the peers for which the cluster's group has no rule yet.
 
-        Raises:
-            UsageError: one is no peer, or is the whole internet.
+        Raises UsageError if one is neither a security group nor a prefix, or is the whole internet.
         """
-        wanted = dict.fromkeys(map(_peer, peers))
-        admitted = self._admitted(cluster)
+        wanted = dict.fromkeys(map(_parse_peer, peers))
+        admitted = self._admitted_peers(cluster)
         return tuple(peer for peer in wanted if peer not in admitted)
 
-    def _admitted(self, cluster: Cluster) -> set[str]:
-        """The peers that have the very rule that `admit` adds."""
+    def _admitted_peers(self, cluster: Cluster) -> set[str]:
+        """Return the peers that have exactly the rule that `admit` adds; a wider rule does not count."""
         return {
             entry[key]
             for rule in self._rules(cluster)
@@ -55,8 +59,11 @@ class AwsClusterGroups(Service):
         }
 
     def sources(self, cluster: Cluster) -> tuple[str, ...]:
-        """Whom the cluster's group allows on a port of its HSMs: prefixes, other groups, and its own members."""
-        rules = filter(_opens_hsm, self._rules(cluster))
+        """Return the prefixes, prefix lists and groups that may connect to any port of the HSMs.
+
+        If the cluster's group allows itself, its members other than HSMs are returned in its place.
+        """
+        rules = filter(_allows_hsm_port, self._rules(cluster))
         kinds = (*_KINDS, ("PrefixListIds", "PrefixListId"))
         peers = dict.fromkeys(entry[key] for rule in rules for kind, key in kinds for entry in rule.get(kind, ()))
         members: tuple[str, ...] = ()
@@ -72,7 +79,7 @@ class AwsClusterGroups(Service):
         return [rule for group in answer["SecurityGroups"] for rule in group.get("IpPermissions", ())]
 
     def _members(self, cluster: Cluster) -> tuple[str, ...]:
-        """The instances, or else the interfaces, in the cluster's group; without its HSMs."""
+        """Return the ids of the group's members other than HSMs: the instance, or else the interface."""
         interfaces = self._interfaces(cluster.region, "group-id", cluster.security_group)
         hsm_interfaces = {hsm.eni_id for hsm in cluster.hsms}
         members = (
@@ -83,23 +90,26 @@ class AwsClusterGroups(Service):
         return tuple(dict.fromkeys(members))
 
     def origins(self, region: str, source: str) -> tuple[Origin, ...]:
-        """The interfaces of an instance, interface or group, or a prefix; none if the source is not in this region."""
+        """Return the network interfaces or prefixes behind a source; empty if it is not in this region."""
         if source.startswith("sg-"):
             return self._origins_of_group(region, source)
         if not source.startswith(("i-", "eni-")):
             return tuple(Origin(prefix=prefix) for prefix in self.prefixes(source, region))
         filter_name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
         interfaces = self._interfaces(region, filter_name, source)
-        return tuple(_origin(interface) for interface in interfaces if "PrivateIpAddress" in interface)
+        return tuple(_interface_origin(interface) for interface in interfaces if "PrivateIpAddress" in interface)
 
     def _origins_of_group(self, region: str, group_id: str) -> tuple[Origin, ...]:
-        """Members come and go: only the group and their subnets last."""
+        """Return an origin for each member of a group, with its subnet's prefix instead of its address.
+
+        Members come and go, so only the group and the subnets are fit for a lasting rule.
+        """
         members = self._interfaces(region, "group-id", group_id)
         if not members:
             return ()
         prefixes = self._subnet_prefixes(region, sorted({member["SubnetId"] for member in members}))
         return tuple(
-            replace(_origin(member), prefix=prefixes[member["SubnetId"]], groups=(group_id,))
+            replace(_interface_origin(member), prefix=prefixes[member["SubnetId"]], groups=(group_id,))
             for member in members
             if member["SubnetId"] in prefixes
         )
@@ -111,15 +121,15 @@ class AwsClusterGroups(Service):
         return {subnet["SubnetId"]: subnet["CidrBlock"] for subnet in subnets if "CidrBlock" in subnet}
 
     def interface_ids(self, region: str, group_id: str) -> tuple[str, ...]:
-        """The network interfaces in a security group."""
+        """Return the ids of the network interfaces in a security group."""
         return tuple(interface["NetworkInterfaceId"] for interface in self._interfaces(region, "group-id", group_id))
 
     def inbound(self, cluster: Cluster) -> tuple[InboundRule, ...]:
-        """The prefixes and groups that the cluster's group allows on the port to which clients connect."""
+        """Return a rule for each prefix and group that is allowed on the port to which clients connect."""
         return tuple(
             InboundRule(peer=entry[key], description=entry.get("Description", ""))
             for rule in self._rules(cluster)
-            if _opens_hsm(rule, PORTS[:1])
+            if _allows_hsm_port(rule, PORTS[:1])
             for kind, key in _KINDS
             for entry in rule.get(kind, ())
         )
@@ -128,13 +138,13 @@ class AwsClusterGroups(Service):
         """Allow peers to reach the cluster's HSMs, in rules that name hsmctl and the host. It can be repeated."""
         ec2 = self.aws.client("ec2", cluster.region)
         try:
-            admitted = self._admitted(cluster)
+            admitted = self._admitted_peers(cluster)
         except Denied:  # the step needs only the permission to add a rule
             admitted = set()
         for peer in peers:  # one duplicate makes EC2 refuse a whole request
             if peer in admitted:
                 continue  # CloudTrail would show a failed change of the group
-            rule = _rule(peer, rule_description(host))
+            rule = _ip_permission(peer, rule_description(host))
             with translated("ec2:AuthorizeSecurityGroupIngress"):
                 try:
                     ec2.authorize_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
@@ -144,7 +154,7 @@ class AwsClusterGroups(Service):
 
     def revoke(self, cluster: Cluster, added: InboundRule) -> None:
         """Take back a rule that `admit` has added."""
-        rule = _rule(added.peer, added.description)
+        rule = _ip_permission(added.peer, added.description)
         ec2 = self.aws.client("ec2", cluster.region)
         with translated("ec2:RevokeSecurityGroupIngress"):
             ec2.revoke_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
@@ -165,12 +175,16 @@ _KINDS = (_GROUPS, _IPV4_PREFIXES, _IPV6_PREFIXES)
 _PORT_RANGE = min(PORTS), max(PORTS)
 
 
-def _opens_hsm(rule: Mapping[str, Any], ports: Sequence[int] = PORTS) -> bool:
+def _allows_hsm_port(rule: Mapping[str, Any], ports: Sequence[int] = PORTS) -> bool:
     covers = any(rule.get("FromPort", 0) <= port <= rule.get("ToPort", 0) for port in ports)
     return rule.get("IpProtocol") == "-1" or (rule.get("IpProtocol") in ("tcp", "6") and covers)
 
 
-def _peer(text: str) -> str:
+def _parse_peer(text: str) -> str:
+    """Return a group id unchanged, or an address or prefix in CIDR form.
+
+    Raises UsageError for any other text, and for a prefix that covers the whole internet.
+    """
     if re.fullmatch("sg-[0-9a-f]+", text):
         return text
     fix = "give the security group of the client hosts, or their prefix: --admit sg-0a1b2c3d"
@@ -191,7 +205,7 @@ def _peer_kind(peer: str) -> tuple[str, str]:
     return _GROUPS
 
 
-def _rule(peer: str, description: str) -> dict[str, object]:
+def _ip_permission(peer: str, description: str) -> dict[str, object]:
     kind, key = _peer_kind(peer)
     return {
         "IpProtocol": "tcp",
@@ -201,10 +215,10 @@ def _rule(peer: str, description: str) -> dict[str, object]:
     }
 
 
-def _origin(interface: Mapping[str, Any]) -> Origin:
+def _interface_origin(interface: Mapping[str, Any]) -> Origin:
     groups = interface.get("Groups", ())
     return Origin(
-        prefix=_peer(interface["PrivateIpAddress"]),
+        prefix=_parse_peer(interface["PrivateIpAddress"]),
         interface_id=interface["NetworkInterfaceId"],
         vpc_id=interface.get("VpcId", ""),
         groups=tuple(group["GroupId"] for group in groups),

@@ -1,4 +1,9 @@
-"""Reads of a certificate what hsmctl remembers."""
+"""Parses an X.509 certificate into a `SeenCertificate`, the summary that hsmctl stores of it.
+
+The summary has names, dates and digests, from which `status` later reports expiry without reading the certificate
+again. The caller supplies two labels: `name` says where the certificate is, such as a path, and `part` whose it is,
+such as an SDK component or a crypto user.
+"""
 
 from __future__ import annotations
 
@@ -11,27 +16,31 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.state.rules.certificates import SeenCertificate
 
-_DAMAGED = (KeyError, TypeError, ValueError, x509.InvalidVersion)
+_PARSE_ERRORS = (KeyError, TypeError, ValueError, x509.InvalidVersion)
+"""The exceptions that cryptography raises for a malformed certificate."""
 
 
 def seen_in_pem(text: str, name: str, part: str = "") -> SeenCertificate | None:
-    """Return the certificate of a file that expires first, because that ends its chain; None if there is none."""
+    """Summarize the certificate in a PEM text that expires first, because that one ends the chain.
+
+    Returns None if the text has no readable certificate.
+    """
     try:
         chain = x509.load_pem_x509_certificates(text.encode())
-        return _seen(min(chain, key=lambda member: member.not_valid_after_utc), name, part)
-    except _DAMAGED:
+        return _summarize(min(chain, key=lambda member: member.not_valid_after_utc), name, part)
+    except _PARSE_ERRORS:
         return None
 
 
 def seen_in_der(der: bytes, name: str, part: str = "") -> SeenCertificate | None:
-    """Return a certificate; None if it is damaged."""
+    """Summarize a DER certificate; return None if it is damaged."""
     try:
-        return _seen(x509.load_der_x509_certificate(der), name, part)
-    except _DAMAGED:
+        return _summarize(x509.load_der_x509_certificate(der), name, part)
+    except _PARSE_ERRORS:
         return None
 
 
-def _seen(certificate: x509.Certificate, name: str, part: str) -> SeenCertificate:
+def _summarize(certificate: x509.Certificate, name: str, part: str) -> SeenCertificate:
     digest = sha256(certificate.public_bytes(Encoding.DER)).hexdigest()
     key_digest = digest  # a key that cannot be read equals no other
     with suppress(UnsupportedAlgorithm, ValueError):

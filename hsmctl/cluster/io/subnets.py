@@ -1,4 +1,8 @@
-"""Reads subnets and zones from EC2 and quotas from Service Quotas."""
+"""Reads what limits where clusters and HSMs can be created: subnets, zones and quotas.
+
+The data comes from EC2 and Service Quotas, and goes into the preconditions of plans that create a cluster or an HSM.
+Zones and quotas are optional: if AWS does not give them, the methods return no zones and the documented default quota.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +15,8 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, ClusterSubnet, Quota
 from hsmctl.connection import Service
 
-_CLUSTERS = "L-4B16B391"
-_HSMS = "L-95BA35D1"
+_CLUSTER_QUOTA_CODE = "L-4B16B391"
+_HSM_QUOTA_CODE = "L-95BA35D1"
 """Service Quotas' codes for clusters and HSMs per region and account."""
 
 
@@ -46,11 +50,11 @@ class AwsClusterPlacement(Service):
 
     def quota(self, region: str | None = None) -> Quota:
         """Return the quota of clusters in this region; the documented default if Service Quotas gives none."""
-        return self._quota(_CLUSTERS, "clusters", DOCUMENTED_CLUSTERS, region)
+        return self._quota(_CLUSTER_QUOTA_CODE, "clusters", DOCUMENTED_CLUSTERS, region)
 
     def hsm_quota(self, region: str | None = None) -> Quota:
         """Return the account's quota of HSMs in a region, by default the context's."""
-        return self._quota(_HSMS, "hsms", DOCUMENTED_HSMS, region)
+        return self._quota(_HSM_QUOTA_CODE, "hsms", DOCUMENTED_HSMS, region)
 
     def _quota(self, code: str, name: str, default: int, region: str | None) -> Quota:
         """Return a quota of the account; the documented default if Service Quotas gives none.
