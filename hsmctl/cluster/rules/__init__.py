@@ -1,1 +1,1 @@
-"""Decisions and values of cluster: pure functions, standard library only."""
+"""The decisions about clusters, HSMs, backups and audit logs, as pure functions without I/O."""

@@ -1,6 +1,8 @@
-"""Which rule of a cluster's security group admits a client host, and which rule can be taken back.
+"""Decides which rules of a cluster's security group admit a client host, and which can be revoked.
 
-A peer is a prefix or the id of a security group. hsmctl recognizes its own rules by their description.
+`client add` and `client remove` apply these functions to the rules that were read from EC2. A *peer* is what one rule
+allows: a CIDR prefix or the id of a security group. An *origin* is a network interface or prefix that a host connects
+from. hsmctl recognizes its own rules by their description.
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_network
 
-_MARK = "added by hsmctl"
+_OWN_RULE_DESCRIPTION = "added by hsmctl"
 _LONGEST_DESCRIPTION = 255
 
 
@@ -24,7 +26,7 @@ class InboundRule:
     @property
     def is_own(self) -> bool:
         """Whether hsmctl added it."""
-        return self.description == _MARK or self.description.startswith(f"{_MARK} for ")
+        return self.description == _OWN_RULE_DESCRIPTION or self.description.startswith(f"{_OWN_RULE_DESCRIPTION} for ")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,48 +38,62 @@ class Origin:
     vpc_id: str = ""
     groups: tuple[str, ...] = ()
     default_group: str = ""
-    """The default group of its VPC, if it is a member: every new instance may join that one."""
+    """The id of the VPC's default security group, if the interface is a member of it. That group does not identify a
+    host, because every new instance may join it."""
 
 
 def rule_description(host: str) -> str:
-    """The description of a rule that hsmctl adds, for a host or for none; EC2 accepts few special characters."""
+    """Return the description of a rule that hsmctl adds; `host` is empty if it is for no single host.
+
+    Special characters in the name are replaced, because EC2 accepts only a few.
+    """
     if not host:
-        return _MARK
-    return f"{_MARK} for {re.sub('[^A-Za-z0-9._-]', '_', host)}"[:_LONGEST_DESCRIPTION]
+        return _OWN_RULE_DESCRIPTION
+    return f"{_OWN_RULE_DESCRIPTION} for {re.sub('[^A-Za-z0-9._-]', '_', host)}"[:_LONGEST_DESCRIPTION]
 
 
 def covers(peer: str, origin: Origin) -> bool:
-    """Whether a rule for this peer admits the origin."""
+    """Return whether a rule for this peer admits the whole origin."""
     if "/" not in peer:
         return peer in origin.groups
-    allowed = ip_network(peer, strict=False)
-    own = ip_network(origin.prefix)
-    return allowed.overlaps(own) and allowed.prefixlen <= own.prefixlen
+    allowed_network = ip_network(peer, strict=False)
+    origin_network = ip_network(origin.prefix)
+    return allowed_network.overlaps(origin_network) and allowed_network.prefixlen <= origin_network.prefixlen
 
 
 def is_admitted(origin: Origin, peers: Collection[str]) -> bool:
-    """Whether a rule for one of these peers admits the origin."""
+    """Return whether a rule for one of these peers admits the origin."""
     return any(covers(peer, origin) for peer in peers)
 
 
 def is_single_address(peer: str) -> bool:
-    """Whether a rule for this peer can admit only one host."""
+    """Return whether a rule for this peer can admit only one host."""
     return "/" in peer and ip_network(peer, strict=False).num_addresses == 1
 
 
 def is_for(rule: InboundRule, host: str, origins: Sequence[Origin]) -> bool:
-    """Whether a rule admits a host, or was added for it: the host may have been terminated since."""
+    """Return whether a rule admits a host, or was added for it according to its description.
+
+    The description matters for a host that has been terminated, and so has no origins.
+    """
     return rule.description == rule_description(host) or any(covers(rule.peer, origin) for origin in origins)
 
 
 def depends_on(origins: Sequence[Origin], peer: str, remaining_peers: Collection[str]) -> bool:
-    """Whether a host would lose its admission with the rule for `peer`; one of unknown origin may, if that is wide."""
+    """Return whether a host could be cut off if the rule for `peer` were revoked.
+
+    A host without known origins is assumed to need every rule that is wider than one address.
+
+    Args:
+        remaining_peers: The peers of the rules that would stay.
+    """
     if not origins:
         return not is_single_address(peer)
     return any(_overlaps(peer, origin) and not is_admitted(origin, remaining_peers) for origin in origins)
 
 
 def _overlaps(peer: str, origin: Origin) -> bool:
+    """Return whether a rule for this peer may admit any part of the origin."""
     if "/" not in peer:
         # The groups of a host that the context names by its address are not known.
         return peer in origin.groups or not origin.interface_id

@@ -1,7 +1,10 @@
-"""Who sent a command: its entry names only a session, and an earlier entry the user who logged in there.
+"""Works out which user sent each command in an HSM's audit log; that user is the entry's *actor*.
+
+A command's entry usually names only a session handle, and an earlier login entry names the user of that session. The
+reader of the audit logs calls `with_actors` to join the two, and `login_searches` if it must fetch the logins first.
 
 In the user guide's samples, an application logs in with one session and works with others, whose handles differ only in
-the lowest bits. AWS does not promise that, so a user who is known only from such a session is inferred.
+the lowest bits. AWS does not promise that, so a user who is known only from such a session is marked as inferred.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ _LOGS_OUT = frozenset({"CN_LOGOUT", "CN_APP_FINALIZE"})
 
 
 def application_of(entry: AuditEntry) -> int:
-    """Return what the session handles of one application have in common."""
+    """Return the upper bits of the entry's session handle, which identify its application."""
     return entry.session >> _SESSION_BITS
 
 

@@ -1,14 +1,16 @@
-"""Reads the audit log of an HSM and finds missing entries (user guide, interpreting audit logs).
+"""Parses the entries of an HSM's audit log, and finds missing entries and missed changes.
 
-Each HSM has its own log stream. Its entries are numbered from 0 without gaps: a missing number means that an entry
-was lost or is late. The log holds management commands only, never the use of a key. Certificate storage has one more
-stream, which is named after the cluster; its events are JSON, and have no numbers.
+The texts come from CloudWatch Logs (user guide, interpreting audit logs). Each HSM has its own log stream. Its entries
+are numbered from 0 without gaps: a missing number means that an entry was lost or is late. The log holds management
+commands only, never the use of a key. Certificate storage has one more stream, which is named after the cluster; its
+events are JSON, and have no numbers.
 
 Entries have two layouts: that of the user guide, and one that AWS's own parser knows (aws-samples,
 siem-on-amazon-opensearch-service), with `Key Handle`, `Target User Name` and `User id`.
 
-`cloudhsm-cli` reports that HSMs disagree, but not which one is wrong. The audit logs show what reached each HSM. An
-entry can also be lost or late, so the result is only inferred, and an HSM with gaps in its log is left out.
+`cloudhsm-cli` reports that HSMs disagree about a user, but not which one is wrong. `find_missed_changes` compares the
+logs to see which HSM a change did not reach. An entry can also be lost or late, so the result is only inferred, and an
+HSM with gaps in its log is left out.
 """
 
 from __future__ import annotations
@@ -92,7 +94,7 @@ FIELDS_FOR: Mapping[str, tuple[str, ...]] = {
     "key handle": _HANDLE_FIELDS,
     "user name": ("User Name", "Target User Name"),
 }
-"""The fields in which `entry` looks for what an entry can lack."""
+"""For each value of `AuditEntry.lacks`, the log fields in which `parse_audit_entry` looks for it."""
 
 SESSIONS = frozenset(
     {
@@ -121,7 +123,7 @@ class AuditEntry:
     at: datetime
     sequence: int
     opcode: str
-    """Without its number, such as CN_LOGIN."""
+    """The name of the command without its number, such as CN_LOGIN."""
     code: int
     """The HSM's return code; 0 is success."""
     response: str
@@ -139,18 +141,18 @@ class AuditEntry:
     actor: str = field(default="", compare=False)
     """The user who sent the command, if the entry or a login shows it."""
     is_actor_inferred: bool = field(default=False, compare=False)
-    """Whether that login was not in the same session."""
+    """Whether the actor was concluded from a login in another session."""
     field_names: tuple[str, ...] = field(default=(), compare=False)
     """The names of its fields, as they were logged."""
     lacks: tuple[str, ...] = field(default=(), compare=False)
     """What hsmctl needs of this opcode and could not read: "response", "key handle" or "user name"."""
     follows_unread: bool = field(default=False, compare=False)
-    """Whether the entries right before it were not asked for, so that their absence is no gap."""
+    """Whether the entries right before this one were not fetched, so that their absence is no gap."""
 
 
 @dataclass(frozen=True, slots=True)
 class MissingEntries:
-    """Missing entries, by sequence number."""
+    """A run of entries that an HSM's log lacks, from sequence number `first` to `last` inclusive."""
 
     first: int
     last: int
@@ -167,7 +169,7 @@ def entry(text: str) -> AuditEntry:
         ValueError: the text is not an audit log entry.
     """
     if text.lstrip().startswith("{"):
-        return _certificate_entry(text)
+        return _parse_certificate_entry(text)
     fields = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in text.splitlines())}
     usecs = _USECS.search(fields.get("Time", ""))
     if usecs is None or "Sequence No" not in fields or "Opcode" not in fields:
@@ -200,7 +202,7 @@ def entry(text: str) -> AuditEntry:
         session=_number(fields.get("Session Handle", "")),
         actor_id=fields.get("User id", ""),
         actor=actor,
-        field_names=_shared(tuple(filter(None, fields))),
+        field_names=_intern_field_names(tuple(filter(None, fields))),
         lacks=tuple(name for name in is_lacking if is_lacking[name]),
     )
 
@@ -214,12 +216,12 @@ def _number(text: str) -> int:
 
 
 @lru_cache(maxsize=256)
-def _shared(names: tuple[str, ...]) -> tuple[str, ...]:
+def _intern_field_names(names: tuple[str, ...]) -> tuple[str, ...]:
     """Return one tuple for all entries with the same fields, to save memory."""
     return names
 
 
-def _certificate_entry(text: str) -> AuditEntry:
+def _parse_certificate_entry(text: str) -> AuditEntry:
     """Parse an event of certificate storage (user guide, certificate storage audit logs)."""
     try:
         fields = json.loads(text)
@@ -232,14 +234,17 @@ def _certificate_entry(text: str) -> AuditEntry:
             code=SUCCESS if response == "OK" else NO_CODE,
             response=response,
             certificate=handle if isinstance(handle, int) else None,
-            field_names=_shared(tuple(fields)),
+            field_names=_intern_field_names(tuple(fields)),
         )
     except (KeyError, OSError, OverflowError, RecursionError, TypeError, ValueError) as error:
         raise ValueError("no audit log entry") from error
 
 
 def gaps(entries: Sequence[AuditEntry]) -> Iterator[MissingEntries]:
-    """The numbers missing between the entries of one HSM; numbers before the first entry do not count."""
+    """Yield the runs of sequence numbers that are missing between the entries of one HSM.
+
+    Numbers before the first entry do not count.
+    """
     ordered = sorted(entries, key=lambda entry: entry.sequence)
     for earlier, later in pairwise(ordered):
         if later.sequence > earlier.sequence + 1 and not later.follows_unread:
@@ -269,19 +274,25 @@ class MissedChange:
 
 
 def missed(logs: Mapping[str, Sequence[AuditEntry]]) -> tuple[MissedChange, ...]:
-    """The changes that each HSM missed, oldest first. `logs` holds the entries of all HSMs for the same time."""
+    """Return the changes of users and quorum values that some HSMs did not log, oldest first.
+
+    Args:
+        logs: By HSM id, the entries of all HSMs for the same period.
+    """
     complete_logs = {hsm_id: entries for hsm_id, entries in logs.items() if entries and not any(gaps(entries))}
-    return tuple(sorted(_missed(complete_logs), key=lambda change: (change.at, change.hsm_id)))
+    return tuple(sorted(_compare_complete_logs(complete_logs), key=lambda change: (change.at, change.hsm_id)))
 
 
-def _missed(logs: Mapping[str, Sequence[AuditEntry]]) -> Iterator[MissedChange]:
+def _compare_complete_logs(logs: Mapping[str, Sequence[AuditEntry]]) -> Iterator[MissedChange]:
     first_entry_times = {hsm_id: min(entry.at for entry in entries) for hsm_id, entries in logs.items()}
     write_times = {hsm_id: _times_of_writes(entries) for hsm_id, entries in logs.items()}
     reported: set[tuple[str, str, str]] = set()
     for hsm_id, entries in logs.items():
         for entry in filter(_is_write, entries):
             logged_by = {
-                other for other, times in write_times.items() if _near(entry.at, times[entry.opcode, entry.user])
+                other
+                for other, times in write_times.items()
+                if _has_time_near(entry.at, times[entry.opcode, entry.user])
             }
             if hsm_id != min(logged_by):
                 continue  # each change is taken from one HSM's log only
@@ -300,12 +311,13 @@ def _is_write(entry: AuditEntry) -> bool:
 
 
 def _times_of_writes(entries: Sequence[AuditEntry]) -> Mapping[tuple[str, str], list[datetime]]:
-    """The sorted times of the changes, by opcode and user."""
+    """Return the sorted times of the successful changes, by opcode and changed user."""
     times = defaultdict(list)
     for entry in sorted(filter(_is_write, entries), key=lambda write: write.at):
         times[entry.opcode, entry.user].append(entry.at)
     return times
 
 
-def _near(moment: datetime, times: Sequence[datetime]) -> bool:
+def _has_time_near(moment: datetime, times: Sequence[datetime]) -> bool:
+    """Return whether one of the sorted times is close enough to `moment` to be of the same change."""
     return bisect_left(times, moment - TOGETHER) < bisect_right(times, moment + TOGETHER)

@@ -1,4 +1,9 @@
-"""Decides whether a backup can be deleted, is recent, and is shared with whom (user guide, backups, sharing)."""
+"""Decides whether a backup can be deleted, whether it is recent enough, and whom it is shared with.
+
+The service `Backups` passes in what it has read from AWS and the journal. It gets preconditions for its plans and the
+results for `backup check` (user guide, backups and sharing). A *drill* is a restore test of a backup. A *parked*
+cluster has no HSMs on purpose, so that its keys exist only in its last backup.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +68,7 @@ class BackupInputs(Inputs):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupAge:
-    """A cluster and its newest READY backup."""
+    """The result of `backup check` for one cluster: its newest READY backup, and the verdict on it."""
 
     cluster_id: str
     freshness: Freshness
@@ -76,7 +81,15 @@ class BackupAge:
 def can_be_deleted(
     backup: Backup, backups: Sequence[Backup], cluster: Cluster | None, drills: Sequence[PastDrill], region: str
 ) -> Precondition:
-    """Check that a backup can be deleted: it is not the newest READY one, and the keys are also in HSMs."""
+    """Return the precondition for deleting a backup of a cluster in this region.
+
+    It fails if the cluster is deleted or has no HSMs, if this is the newest READY backup, or if every newer one failed
+    a drill.
+
+    Args:
+        backups: All backups of the cluster.
+        cluster: The backup's cluster; None if AWS no longer lists it.
+    """
     objection = ""
     fix = "delete an older backup instead: " + Command("backup list", cluster=SAME_CLUSTER)
     newest = newest_ready(backups, backup.cluster_id)
@@ -119,6 +132,7 @@ def copy_can_be_deleted(
 
 
 def _deletion_check(backup: Backup, objection: str, why_safe: str, fix: str) -> Precondition:
+    """Build the precondition for a deletion; it holds if `objection` is empty."""
     return Precondition(
         key=CAN_BE_DELETED,
         what=f"{backup.backup_id} can be deleted",
@@ -157,7 +171,10 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
 
 
 def new_backup_fix(cluster_id: str) -> Fix:
-    """Say how to get a backup: AWS takes none on request, but one when an HSM comes or goes (user guide, backups)."""
+    """Return advice on how to get a new backup.
+
+    AWS takes none on request, but takes one when an HSM is added or removed (user guide, backups).
+    """
     says = (
         "if AWS has taken none for a day, tell AWS Support. To get a backup now, add an HSM, "
         "which is billed until you remove it"
@@ -176,7 +193,7 @@ def was_restored_within(cluster: Cluster, now: datetime, period: timedelta) -> b
 
 
 def with_parking(backup_age: BackupAge, parking: Parking | None) -> BackupAge:
-    """Judge the backup of a parked cluster, which may be old but must not expire."""
+    """Replace the verdict if the cluster is parked: its backup may be old, but must not expire."""
     if parking is None:
         return backup_age
     freshness = Freshness.AT_RISK if parking.risk else Freshness.NOT_APPLICABLE

@@ -1,4 +1,9 @@
-"""Whether the configuration of a client host names exactly the HSMs of its cluster, as changes through it require."""
+"""Compares the HSM addresses in a client host's configuration with the HSMs that AWS lists.
+
+hsmctl changes users and policies only through a host whose configuration names exactly the cluster's HSMs, because an
+HSM that is left out could miss the change. The texts from here appear in that precondition and in the problems that
+`status` shows.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +13,7 @@ from hsmctl.aws.cluster import Hsm
 
 
 def address_mismatch(hsms: Sequence[Hsm], configured: Collection[str]) -> str:
-    """How the configured addresses differ from those of these HSMs; empty if they do not."""
+    """Describe the stale addresses and the missing HSMs of a configuration; empty if it has neither."""
     hsm_addresses = {address for hsm in hsms for address in (hsm.address, hsm.address6)}
     stale_addresses = sorted({address for address in configured if address not in hsm_addresses})
     missing_hsms = [hsm.hsm_id for hsm in hsms if hsm.address not in configured and hsm.address6 not in configured]
@@ -21,7 +26,10 @@ def address_mismatch(hsms: Sequence[Hsm], configured: Collection[str]) -> str:
 
 
 def address_problems(host: str, hsms: Sequence[Hsm], configured: Collection[str]) -> list[str]:
-    """The problem that configuring the host fixes, if it has it. No configuration can name an HSM without address."""
+    """Return a sentence about the host's outdated addresses in a list; empty if they are current.
+
+    HSMs that have no address yet are ignored, because no configuration can name them.
+    """
     mismatch = address_mismatch([hsm for hsm in hsms if hsm.address or hsm.address6], configured)
     if mismatch:
         return [refusal(host, mismatch)]
@@ -29,5 +37,5 @@ def address_problems(host: str, hsms: Sequence[Hsm], configured: Collection[str]
 
 
 def refusal(host: str, mismatch: str) -> str:
-    """The sentence about a host whose addresses differ like this."""
+    """Return the sentence that says that no change can be made through a host with this mismatch."""
     return f"the configuration on {host} is outdated, so users and policies cannot be changed through it ({mismatch})"

@@ -1,7 +1,11 @@
-"""Which configurations on a client host belong to a cluster, also while none of their addresses is an HSM.
+"""Decides which cluster each entry in a client host's SDK configuration belongs to.
+
+A host has one configuration for each SDK component, such as the PKCS#11 library, with an entry for each cluster. An
+entry need not name its cluster's id, and its addresses may all be outdated. Code that checks or updates client hosts
+asks `Ownership`, so that it leaves the entries of other clusters alone.
 
 A restored copy has the same CA and users as its original, and can get the addresses that the original gave up. So an
-address counts for the cluster that has it now, else for the one that had it last according to the journal.
+address counts for the cluster that has it now, or else for the one that had it last according to the journal.
 """
 
 from __future__ import annotations
@@ -15,12 +19,15 @@ from hsmctl.host.rules.client_check import ClientState, Component, ConfiguredClu
 from hsmctl.host.rules.serving import hsm_addresses
 
 STRANDED = "stranded"
-"""The details of the stored problem of a host that has no valid address."""
+"""The value of `details` that marks the stored problem of a host without any valid HSM address."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClusterAddresses(Inputs):
-    """The addresses that the cluster's HSMs had when a change of them was planned; its last step stores them."""
+    """Step inputs with the addresses that the cluster's HSMs had when a change of HSMs was planned.
+
+    The last step of the plan has them, which is how the journal learns of former addresses.
+    """
 
     cluster_addresses: tuple[str, ...] = ()
 
@@ -35,13 +42,16 @@ class OwnEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ownership:
-    """The id of the cluster that has an address, and of the one that had it last, by address."""
+    """Maps each HSM address to the id of the cluster that has it (`current`) or had it last (`former`)."""
 
     current: Mapping[str, str]
     former: Mapping[str, str]
 
     def entries(self, state: ClientState, cluster_id: str) -> list[OwnEntry]:
-        """The entries on a host that belong to a cluster, without tunnels, whose addresses must stay."""
+        """Return the entries on a host that belong to this cluster alone.
+
+        Entries that connect through a tunnel are left out, because their addresses must not be changed.
+        """
         own_entries = []
         for component in state.components:
             entry = component.configuration.of(cluster_id) if component.configuration else None
@@ -50,18 +60,21 @@ class Ownership:
         return own_entries
 
     def clusters_of(self, state: ClientState) -> set[str]:
-        """The ids of all clusters that a host is configured for."""
+        """Return the ids of all clusters that a host is configured for."""
         configurations = [component.configuration for component in state.components if component.configuration]
         entries = [entry for configuration in configurations for entry in configuration.clusters]
         return {cluster_id for entry in entries for cluster_id in self._owners(entry)}
 
     def serves_only_others(self, state: ClientState, cluster_id: str) -> bool:
-        """Whether a host is configured for other clusters, and not for this one."""
+        """Return whether a host is configured for other clusters, and not for this one."""
         cluster_ids = self.clusters_of(state)
         return bool(cluster_ids) and cluster_id not in cluster_ids
 
     def _owners(self, entry: ConfiguredCluster) -> set[str]:
-        """An id decides, unless the entry was pointed at HSMs whose addresses that cluster never had."""
+        """Return the ids of the clusters that an entry belongs to.
+
+        The cluster id in the entry decides, unless the entry points at HSMs whose addresses that cluster never had.
+        """
         current_owners = {self.current[address] for address in entry.addresses if address in self.current}
         former_owners = {self.former[address] for address in entry.addresses if address in self.former}
         if entry.cluster_id and (not current_owners or entry.cluster_id in current_owners | former_owners):
@@ -70,7 +83,7 @@ class Ownership:
 
 
 def ownership(clusters: Sequence[Cluster], addresses: Iterable[tuple[str, str]]) -> Ownership:
-    """What the clusters of a region and the `addresses` of the journal's summary say about addresses."""
+    """Build the `Ownership` from a region's clusters and the journal's (cluster id, address) pairs."""
     cluster_ids = {cluster.cluster_id for cluster in clusters if cluster.state is not ClusterState.DELETED}
     former = {address: cluster_id for cluster_id, address in addresses if cluster_id in cluster_ids}
     current = {address: cluster.cluster_id for cluster in clusters for address in hsm_addresses(cluster)}

@@ -1,4 +1,9 @@
-"""The plan steps that create a cluster and wait for its state."""
+"""Builds the plan steps that create a cluster and wait for its state, and defines their inputs.
+
+A step is only data: an action, a sentence for the operator, the IAM permissions that it needs, and inputs that the
+journal stores as strings. `Clusters` in `cluster/clusters.py` puts these steps into plans, and reads the inputs back
+when it runs them.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,8 @@ from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 
 DESCRIBES = ("cloudhsm:DescribeClusters",)
-_TAG = "tag:"
+"""The IAM permissions of a step that only reads the cluster's state."""
+_TAG_PREFIX = "tag:"
 _CREATES = (
     "cloudhsm:CreateCluster",
     "cloudhsm:TagResource",
@@ -71,17 +77,19 @@ class DeletedCluster(Inputs):
 
 
 def tag_inputs(tags: Mapping[str, str]) -> dict[str, str]:
-    """Tags as the inputs of a step."""
-    return {f"{_TAG}{name}": value for name, value in tags.items()}
+    """Convert tags to step inputs, with a prefix that tells them from other inputs."""
+    return {f"{_TAG_PREFIX}{name}": value for name, value in tags.items()}
 
 
 def tags_of(step: Step) -> dict[str, str]:
-    """The tags among the inputs of a step."""
-    return {name.removeprefix(_TAG): value for name, value in step.inputs.items() if name.startswith(_TAG)}
+    """Return the tags that `tag_inputs` has put into the inputs of a step."""
+    return {
+        name.removeprefix(_TAG_PREFIX): value for name, value in step.inputs.items() if name.startswith(_TAG_PREFIX)
+    }
 
 
 def create_cluster_step(new: NewCluster) -> Step:
-    """Call CreateCluster."""
+    """Return the step that calls CreateCluster."""
     creation = ClusterCreation(
         hsm_type=new.hsm_type,
         mode=new.mode,
@@ -99,7 +107,7 @@ def create_cluster_step(new: NewCluster) -> Step:
 
 
 def wait_cluster_step(*states: str, says: str = "") -> Step:
-    """Wait until the cluster has one of these states."""
+    """Return the step that waits for one of these cluster states; `says` replaces its description."""
     return Step(
         action=ClusterAction.WAIT_CLUSTER,
         says=says or f"wait until the cluster is {states[0].upper()}",

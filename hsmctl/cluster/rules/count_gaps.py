@@ -1,4 +1,9 @@
-"""CloudWatch's counts of the HSMs over time: how far each HSM is behind the highest count, and since when."""
+"""Compares the HSMs of a cluster by the counts, such as of keys, that they report to CloudWatch.
+
+The HSMs of a healthy cluster have the same count. An HSM's *gap* is the highest count minus its own. The functions here
+align the samples by minute, and say how large the gaps are and when they began. The sync check and the safety checks of
+changes build on them; `lasting_gaps.py` decides whether a gap on a busy cluster means a loss.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +15,11 @@ from itertools import pairwise
 from hsmctl.aws.metrics import Sample, Samples
 
 SETTLED = timedelta(minutes=15)
-"""How long a difference must last until it is no copy in progress; AWS documents no time."""
+"""How long a difference must last before it no longer counts as a copy in progress. AWS documents no time for that."""
 FRESH = timedelta(minutes=5)
 """The age up to which counts describe the present."""
 _QUIET_CHANGES = 4
-"""The most minutes of an hour in which a count of a quiet cluster changes."""
+"""In how many minutes of an hour a count may change if the cluster is to count as quiet."""
 
 CountsByMinute = Mapping[datetime, int]
 """The counts of one HSM, oldest first."""
@@ -24,7 +29,7 @@ Minute = tuple[datetime, Mapping[str, int]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CountGaps:
-    """The counts of the newest minute for which every HSM has one."""
+    """The counts and gaps by HSM id in the newest minute, `at`, for which every HSM has a count."""
 
     at: datetime
     counts: Mapping[str, int]
@@ -39,52 +44,55 @@ class CountGaps:
 
     @property
     def at_once(self) -> bool:
-        """Whether no other gaps were seen just before these."""
+        """Whether the gaps appeared in one step, that is, no other gaps were seen just before them."""
         return self.before is None or len(set(self.before.values())) == 1
 
     def fell(self, hsm_id: str) -> bool:
-        """Whether the HSM's count went down when the gaps appeared."""
+        """Return whether the HSM's count went down when the gaps appeared."""
         return self.before is not None and self.counts[hsm_id] < self.before[hsm_id]
 
 
 def count_gaps(minutes: Sequence[Minute]) -> CountGaps | None:
-    """The gaps in the last of these minutes; None if there is none."""
+    """Return the gaps in the last of these minutes, which may all be 0; None if there are no minutes."""
     if not minutes:
         return None
-    at, counts = minutes[-1]
+    last_minute, counts = minutes[-1]
     gaps = behind(counts)
-    first = _start_of_last_run([behind(minute_counts) for _, minute_counts in minutes])
+    run_start = _start_of_last_run([behind(minute_counts) for _, minute_counts in minutes])
     before = None
-    if first > 0:
-        _, before = minutes[first - 1]
+    if run_start > 0:
+        _, before = minutes[run_start - 1]
     return CountGaps(
-        at=at,
+        at=last_minute,
         counts=counts,
         gaps=gaps,
-        since=minutes[first][0],
+        since=minutes[run_start][0],
         before=before,
-        steady_since=minutes[first][0],
+        steady_since=minutes[run_start][0],
     )
 
 
 def gap_series(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, tuple[Sample, ...]]:
-    """The gap of each HSM in every minute for which all have a value, oldest first."""
-    minutes = [(at, behind(counts)) for at, counts in common_minutes(by_minute(samples, hsm_ids))]
-    return {hsm_id: tuple(Sample(at, gaps[hsm_id]) for at, gaps in minutes) for hsm_id in hsm_ids}
+    """Return by HSM id its gap in every minute for which all HSMs have a value, oldest first."""
+    minutes = [(minute, behind(counts)) for minute, counts in common_minutes(by_minute(samples, hsm_ids))]
+    return {hsm_id: tuple(Sample(minute, gaps[hsm_id]) for minute, gaps in minutes) for hsm_id in hsm_ids}
 
 
 def recent(samples: Samples, now: datetime) -> Samples:
-    """The values of the last 15 minutes."""
+    """Return only the samples of the last 15 minutes."""
     return {hsm_id: [sample for sample in values if now - sample.at <= SETTLED] for hsm_id, values in samples.items()}
 
 
 def latest(samples: Samples) -> Mapping[str, int]:
-    """The latest value of each HSM."""
+    """Return the latest value of each HSM that has one."""
     return {hsm_id: int(values[-1].value) for hsm_id, values in samples.items() if values}
 
 
 def latest_together(samples: Samples) -> Mapping[str, int]:
-    """The values of the last minute that all HSMs with values share; if there is none, the latest of each."""
+    """Return the counts of the last minute that all HSMs with values share.
+
+    If they share no minute, return the latest count of each.
+    """
     latest_counts = latest(samples)
     minutes = common_minutes(by_minute(samples, tuple(latest_counts)))
     if not minutes:
@@ -94,7 +102,7 @@ def latest_together(samples: Samples) -> Mapping[str, int]:
 
 
 def latest_despite_failures(samples: Samples, failed_ids: Collection[str]) -> Mapping[str, int]:
-    """Return `latest_together`, but without the HSMs in `failed_ids` if they hide a change among the others.
+    """Return `latest_common_counts`, but without the failed HSMs if they hide a change among the others.
 
     A failed HSM reports nothing, so the last minute that all HSMs share stays the one before its failure.
     """
@@ -109,13 +117,13 @@ def latest_despite_failures(samples: Samples, failed_ids: Collection[str]) -> Ma
 
 
 def is_quiet(counts: Iterable[CountsByMinute]) -> bool:
-    """Whether the counts change so rarely that the gaps of a single minute mean something."""
+    """Return whether the counts change so rarely that the gaps of a single minute are meaningful."""
     changes = (sum(earlier != later for earlier, later in pairwise(values.values())) for values in counts)
     return max(changes, default=0) <= _QUIET_CHANGES
 
 
 def odd_ones(counts: Mapping[str, int]) -> str:
-    """The counts with their HSMs, rarest count first: `32 on hsm-1; 5,310 on the 2 others`."""
+    """Describe which HSMs have which count, rarest count first: `32 on hsm-1; 5,310 on the 2 others`."""
     holders: dict[int, list[str]] = {}
     for hsm_id, number in sorted(counts.items()):
         holders.setdefault(number, []).append(hsm_id)
@@ -130,20 +138,23 @@ def odd_ones(counts: Mapping[str, int]) -> str:
 
 
 def by_minute(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, CountsByMinute]:
-    """The counts of each of these HSMs."""
+    """Return the counts of each of these HSMs, keyed by the minute of the sample."""
     return {hsm_id: {_minute_of(sample): int(sample.value) for sample in samples.get(hsm_id, ())} for hsm_id in hsm_ids}
 
 
 def common_minutes(counts: Mapping[str, CountsByMinute]) -> list[Minute]:
-    """The minutes for which every HSM has a value; values arrive late, and not at once."""
+    """Return the minutes for which every HSM has a value, with the counts, oldest first.
+
+    The newest minutes are often incomplete, because values arrive late and at different times.
+    """
     if not counts:
         return []
     minutes = sorted(set.intersection(*map(set, counts.values())))
-    return [(at, {hsm_id: values[at] for hsm_id, values in counts.items()}) for at in minutes]
+    return [(minute, {hsm_id: values[minute] for hsm_id, values in counts.items()}) for minute in minutes]
 
 
 def behind(counts: Mapping[str, int]) -> Mapping[str, int]:
-    """The highest count minus that of each HSM."""
+    """Return the gap of each HSM: the highest count minus its own."""
     highest = max(counts.values())
     return {hsm_id: highest - count for hsm_id, count in counts.items()}
 
@@ -155,7 +166,7 @@ def _minute_of(sample: Sample) -> datetime:
 
 
 def _start_of_last_run(values: Sequence[object]) -> int:
-    """The index from which on all values equal the last one."""
+    """Return the index from which on all values equal the last one."""
     start = len(values) - 1
     while start > 0 and values[start - 1] == values[-1]:
         start -= 1

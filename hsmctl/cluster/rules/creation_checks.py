@@ -1,4 +1,9 @@
-"""Checks before a cluster is created: subnets, zones and quota (user guide, create-cluster; CloudHSM quotas)."""
+"""Checks options, subnets, zones and quotas before a cluster or an HSM is created.
+
+The planning code passes in what it has read from EC2 and Service Quotas. Except for `check_options`, which raises an
+error, the checks return `Precondition`s, which the plan shows as passed or failed. The limits are from the user guide
+(create-cluster, CloudHSM quotas).
+"""
 
 from __future__ import annotations
 
@@ -73,25 +78,25 @@ def subnet_checks(
     if len(vpcs) > 1:
         different_vpcs = vpcs
     checks = [
-        _holds_without(
+        _no_offenders_check(
             [subnet_id for subnet_id in wanted if subnet_id not in existing_ids],
             what="the subnets exist",
             problem="unknown subnets",
             fix=AwsCommand("ec2 describe-subnets"),
         ),
-        _holds_without(
+        _no_offenders_check(
             different_vpcs,
             what="the subnets are in one VPC",
             problem="the subnets are in different VPCs",
             fix="use subnets of one VPC",
         ),
-        _holds_without(
+        _no_offenders_check(
             [zone for zone, count in subnets_per_zone.items() if count > 1],
             what="each subnet is in a different AZ",
             problem="several subnets are in the same AZ",
             fix="use one subnet per AZ",
         ),
-        _holds_without(
+        _no_offenders_check(
             [subnet.subnet_id for subnet in subnets if subnet.free == 0],
             what="each subnet has a free address",
             problem="a subnet has no free address",
@@ -99,7 +104,7 @@ def subnet_checks(
         ),
     ]
     if network_type == "DUALSTACK":
-        ipv6_check = _holds_without(
+        ipv6_check = _no_offenders_check(
             [subnet.subnet_id for subnet in subnets if not subnet.ipv6],
             what="each subnet has an IPv6 prefix",
             problem="a subnet has no IPv6 prefix",
@@ -109,7 +114,7 @@ def subnet_checks(
     return tuple(checks)
 
 
-def _holds_without(offenders: Sequence[str], *, what: str, problem: str, fix: str) -> Precondition:
+def _no_offenders_check(offenders: Sequence[str], *, what: str, problem: str, fix: str) -> Precondition:
     """Return a precondition that holds if there are no offenders, and otherwise names them."""
     return Precondition(what=what, problem=problem, holds=not offenders, why=", ".join(offenders), fix=fix)
 
@@ -143,7 +148,11 @@ def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota, alternative: 
 
 
 def zones_check(subnets: Sequence[ClusterSubnet], unlisted_zones: Sequence[str] = ()) -> Precondition:
-    """Check that the subnets are in two zones with CloudHSM: subnets cannot be added to a cluster later."""
+    """Check that the subnets are in two zones with CloudHSM: subnets cannot be added to a cluster later.
+
+    Args:
+        unlisted_zones: Those of the subnets' zones for which AWS does not list CloudHSM.
+    """
     zones = sorted({subnet.zone for subnet in subnets})
     return Precondition(
         what="the subnets span at least 2 AZs",

@@ -1,6 +1,9 @@
-"""Whether Terraform, CloudFormation or a similar tool manages a resource, and what a change behind its back does.
+"""Recognizes resources that Terraform, CloudFormation or a similar tool manages, and warns of drift.
 
-None of them tags what it creates unless it is told to, so a resource without any sign can still be managed.
+*Drift* is a change that such a tool does not know of, and may undo. The tool is recognized from tags or from a user
+agent. The warnings say what it will do about a plan's changes and how to reconcile them, and are shown with the plan.
+
+None of these tools tags what it creates unless it is told to, so a resource without any sign can still be managed.
 """
 
 from __future__ import annotations
@@ -26,10 +29,11 @@ _TOOLS = {
     "cloudformation": "CloudFormation",
     "cfn": "CloudFormation",
 }
-"""By the word that names them. Tools that are built on another one come first, because they name that one too."""
+"""The name of each tool, by the word that identifies it in a tag or user agent. Tools that are built on another one
+come first, because their texts name that one too."""
 _PROGRAMS = {"Terraform": "terraform", "OpenTofu": "tofu"}
-_STACKS = ("CDK", "CloudFormation")
-_NAMES_A_TOOL = re.compile(r"manage|provision|creat|deploy|iac|tool|source|automat|orchestr")
+_STACK_TOOLS = ("CDK", "CloudFormation")
+_TOOL_TAG_KEY = re.compile(r"manage|provision|creat|deploy|iac|tool|source|automat|orchestr")
 """Tag keys whose value can name the managing tool."""
 
 
@@ -39,11 +43,11 @@ class ManagingTool:
 
     name: str
     sign: str
-    """How that is known."""
+    """The evidence for the tool, such as `tag ManagedBy=terraform`."""
 
 
 def tool_in(text: str) -> str:
-    """The tool that a tag or a user agent names; empty if none."""
+    """Return the tool that a tag or a user agent names; empty if it names none."""
     words = set(re.findall(r"[a-z]+", text.lower()))
     for word, tool in _TOOLS.items():
         # A short word, such as cdk, can be part of another by chance.
@@ -54,7 +58,7 @@ def tool_in(text: str) -> str:
 
 
 def tagged_tool(tags: Mapping[str, str]) -> ManagingTool | None:
-    """The tool that tags name, such as ManagedBy=terraform or aws:cloudformation:stack-name."""
+    """Return the tool that tags name, such as ManagedBy=terraform or aws:cloudformation:stack-name."""
     tools = []
     for key, value in sorted(tags.items()):
         if value.lower() == HSMCTL and "manage" in key.lower():
@@ -65,30 +69,33 @@ def tagged_tool(tags: Mapping[str, str]) -> ManagingTool | None:
 
 
 def _tool_in_tag(key: str, value: str) -> str:
-    """The tool of a tag such as Terraform=true or ManagedBy=terraform; empty if none."""
+    """Return the tool of a tag such as Terraform=true or ManagedBy=terraform; empty if it names none."""
     is_switched_off = value.lower() in ("false", "no", "0")
     tool_in_key = tool_in(key)
     if tool_in_key and not is_switched_off:
         return tool_in_key
-    if _NAMES_A_TOOL.search(key.lower()):
+    if _TOOL_TAG_KEY.search(key.lower()):
         return tool_in(value)
     return ""
 
 
 def changes_cluster(plan: Plan) -> bool:
-    """Whether a plan changes what such a tool keeps of a cluster; users, keys, backups and initialization are not."""
+    """Return whether a plan changes something of a cluster that such a tool keeps track of.
+
+    Users, keys, backups and the initialization do not count.
+    """
     return plan.cluster_id is not None and not _finishes_cluster(plan) and any(map(_causes_drift, plan.steps))
 
 
 def cluster_drift(plan: Plan, tool: ManagingTool) -> Iterator[str]:
-    """What the tool will do about the plan's changes of a cluster, and how to reconcile them."""
+    """Yield warnings on what the tool will do about the plan's changes, and how to reconcile them."""
     actions = {step.action for step in plan.steps if _causes_drift(step)}
     if program := _PROGRAMS.get(tool.name):
         if advice := list(_terraform_advice(plan, actions, program)):
             yield from (managed_warning(plan.target, tool), *advice)
         return
     yield managed_warning(plan.target, tool)
-    if tool.name in _STACKS and actions & {ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM}:
+    if tool.name in _STACK_TOOLS and actions & {ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM}:
         yield (
             "drift detection does not see HSMs; if a custom resource of the stack creates them, set its number of "
             "HSMs to match, or the next update can undo this"
@@ -98,21 +105,24 @@ def cluster_drift(plan: Plan, tool: ManagingTool) -> Iterator[str]:
 
 
 def managed_warning(resource: str, tool: ManagingTool) -> str:
-    """The warning that a change of this resource is drift."""
+    """Return the warning that a change of this resource causes drift."""
     return f"{tool.name} manages {resource} ({tool.sign}), so this change causes drift: hsmctl help terraform"
 
 
 def reconciliation(tool: ManagingTool) -> str:
-    """How to reconcile a changed setting or a deletion."""
+    """Return advice on how to tell the tool of a changed setting or a deletion."""
     if program := _PROGRAMS.get(tool.name):
         return f"the next apply can undo it; make the same change in the configuration, then check: {program} plan"
-    if tool.name in _STACKS:
+    if tool.name in _STACK_TOOLS:
         return "the stack's next update can undo it or fail; make the same change in the stack's source"
     return f"{tool.name} can undo it; make the same change there"
 
 
 def _finishes_cluster(plan: Plan) -> bool:
-    """Whether the plan does what these tools leave undone; they ignore the HSMs that it adds on the way."""
+    """Return whether the plan is `cluster up` or an initialization, which these tools leave undone.
+
+    They ignore the HSMs that such a plan adds on the way.
+    """
     return plan.noun == "cluster up" or any(step.action == ClusterAction.INITIALIZE for step in plan.steps)
 
 
@@ -124,7 +134,10 @@ def _causes_drift(step: Step) -> bool:
 
 
 def _terraform_advice(plan: Plan, actions: set[str], program: str) -> Iterator[str]:
-    """How to reconcile what its next plan would show. It sees neither an added HSM nor the backup retention."""
+    """Yield advice on each difference that the next plan of Terraform or OpenTofu would show.
+
+    These tools notice neither an added HSM nor a changed backup retention.
+    """
     if ClusterAction.DELETE_HSM in actions:
         yield (
             f"if its state has a deleted HSM, the next apply creates one more; afterwards run {program} state rm "

@@ -1,4 +1,9 @@
-"""What was read of one HSM's audit log, and what was left out because the log is large."""
+"""Holds what was read of one HSM's audit log, and says how complete that is.
+
+`AuditLogs` in `cluster/audit_logs.py` returns an `HsmLog` for each log stream. It reads a large log only in part, and
+reading can fail or time out. So before a caller concludes anything from a missing entry, it must consult `doubt` and
+`left_out_opcodes`.
+"""
 
 from __future__ import annotations
 
@@ -20,21 +25,25 @@ class HsmLog:
     unreadable: int = 0
     """Number of events that are not audit entries."""
     filtered_before: datetime | None = None
-    """Older entries were chosen by CloudWatch Logs, so a gap among them cannot be seen; None if all were read."""
+    """Before this time only filtered entries were fetched, so lost entries cannot be detected there. None if all
+    entries were read."""
     left_out: Mapping[str, datetime] = field(default_factory=dict)
-    """The frequent opcodes. Before its time, an opcode has only the entries that were searched for."""
+    """For each frequent opcode, the time before which its entries were fetched only if searched for."""
     has_too_many_matches: bool = False
     """Whether a search had more matches than were fetched."""
     error: HsmctlError | None = None
     """What ended the reading early; `entries` are then the newest."""
 
     def left_out_of(self, opcodes: Iterable[str]) -> dict[str, datetime]:
-        """Return those of the opcodes that were left out. A filter for CN_GENERATE_KEY covers CN_GENERATE_KEY_PAIR."""
+        """Return those of the opcodes that were left out, each with the time before which that applies.
+
+        Filters match substrings, so leaving out CN_GENERATE_KEY also leaves out CN_GENERATE_KEY_PAIR.
+        """
         return {opcode: before for opcode in opcodes for term, before in self.left_out.items() if term in opcode}
 
     @property
     def format_doubt(self) -> str:
-        """Return what could not be understood; empty if nothing."""
+        """A description of the events or fields that could not be parsed; empty if there are none."""
         if self.unreadable:
             return f"{counted(self.unreadable, 'log event')} could not be parsed"
         for entry in self.entries:
@@ -44,7 +53,7 @@ class HsmLog:
 
     @property
     def doubt(self) -> str:
-        """Return why an entry that was searched for may be missing; empty if none is."""
+        """The reason why an entry that was searched for may be missing; empty if there is no such reason."""
         if self.error:
             return str(self.error)
         if self.has_too_many_matches:
@@ -52,7 +61,10 @@ class HsmLog:
         return self.format_doubt
 
     def reaches(self, moment: datetime) -> bool:
-        """Return whether entries from this time on have arrived. Ask only for a time after which a user logged in."""
+        """Return whether the log has been delivered up to this time.
+
+        An idle HSM logs nothing, so ask only for a time after which a user is known to have logged in.
+        """
         return bool(self.entries) and self.entries[-1].at >= moment
 
 

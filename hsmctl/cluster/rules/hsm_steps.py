@@ -1,4 +1,8 @@
-"""The plan steps that add HSMs to a cluster and remove them.
+"""Builds the plan steps that add HSMs to a cluster and remove them, and checks their outcome.
+
+A step is only data: an action, a sentence for the operator, IAM permissions, and inputs that the journal stores as
+strings. `Hsms` in `cluster/hsms.py` puts these steps into plans and runs them. Each step that has run adds named
+*results*, such as a new HSM's id, which later steps can read.
 
 Each step states how many HSMs its zone has afterwards, so it can be repeated safely: an HSM that CloudHSM replaced
 under a new id, and one whose creation got no answer, count like any other.
@@ -27,9 +31,9 @@ USUAL_HSM = timedelta(minutes=6)
 
 _SIZE = "size"
 _DEGRADED = "degraded"
-"""The results of a scaling that has not reached its goal."""
+"""`_SIZE` and `_DEGRADED` name the step results that report a wrong final size and DEGRADED HSMs."""
 
-_CREATES = (
+_CREATE_PERMISSIONS = (
     "cloudhsm:CreateHsm",
     "ec2:CreateNetworkInterface",
     "ec2:DescribeNetworkInterfaces",
@@ -61,7 +65,7 @@ class HsmDeletion(Inputs):
     keep: int
     """How many HSMs the zone has afterwards."""
     known: tuple[str, ...] = ()
-    """The cluster's HSMs when the change was planned."""
+    """The ids of the cluster's HSMs when the change was planned."""
     last: str | None = None
     """Set if no HSM remains."""
     address: str | None = None
@@ -78,16 +82,16 @@ class FinalSize(Inputs):
 
 
 def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
-    """The HSMs that these steps delete by name.
+    """Return the inputs of those steps that delete a specific HSM.
 
-    A restore test stores the same action without a name: it deletes whatever HSMs its temporary cluster has.
+    A restore test stores the same action without an HSM id: it deletes whatever HSMs its temporary cluster has.
     """
     deleting = (step for step in steps if step.action == ClusterAction.DELETE_HSM)
     return [HsmDeletion.of(step.inputs) for step in deleting if "hsm" in step.inputs]
 
 
 def deletions_from(step: Step, plan: Plan) -> list[HsmDeletion]:
-    """The deletion of this step and those of later steps; none for another kind of step."""
+    """Return the deletion of this step and those of later steps; empty for another kind of step."""
     if step.action != ClusterAction.DELETE_HSM:
         return []
     deletions = hsm_deletions(plan.steps)
@@ -95,7 +99,7 @@ def deletions_from(step: Step, plan: Plan) -> list[HsmDeletion]:
 
 
 def ending_with(steps: Sequence[Step], size: FinalSize) -> tuple[Step, ...]:
-    """The steps, of which the last wait for an HSM expects a cluster of this size."""
+    """Return the steps with the expected cluster size added to the last one that waits for an HSM."""
     changed_steps = list(steps)
     for index, step in reversed(list(enumerate(steps))):
         if step.action in (ClusterAction.WAIT_HSM, ClusterAction.WAIT_GONE):
@@ -105,7 +109,10 @@ def ending_with(steps: Sequence[Step], size: FinalSize) -> tuple[Step, ...]:
 
 
 def unexpected_size(step: Step, cluster: Cluster) -> StepResults:
-    """The results that tell of DEGRADED HSMs, and of another size than the step expects."""
+    """Return step results that report DEGRADED HSMs, and a size other than the step expects.
+
+    They are empty if all is well, or if the step expects no particular size.
+    """
     wanted = FinalSize.of(step.inputs)
     if wanted.total is None:
         return {}
@@ -121,15 +128,14 @@ def unexpected_size(step: Step, cluster: Cluster) -> StepResults:
 
 
 def degraded_hsms(cluster: Cluster) -> list[str]:
-    """The ids of the DEGRADED HSMs."""
+    """Return the ids of the DEGRADED HSMs."""
     return [hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED]
 
 
 def check_size(plan: Plan, results: StepResults) -> None:
-    """A script that scales a cluster reads only the exit code.
+    """Fail a finished scaling that missed its goal, because a script reads only the exit code.
 
-    Raises:
-        Partial: the cluster has another number of working HSMs than was asked for.
+    Raises Partial if the results say that the cluster has another number of working HSMs than was asked for.
     """
     if _SIZE not in results:
         return
@@ -144,9 +150,9 @@ def check_size(plan: Plan, results: StepResults) -> None:
 
 
 def add_steps(cluster: Cluster, zones: Sequence[str], preconditions: tuple[Precondition, ...] = ()) -> tuple[Step, ...]:
-    """Steps that create an HSM in each of `zones`; a zone can be repeated.
+    """Return the steps that create an HSM in each of `zones` and wait for it; a zone can be repeated.
 
-    They are created one at a time, because it is UNCONFIRMED whether AWS accepts a second CreateHsm meanwhile.
+    The HSMs are created one at a time, because it is UNCONFIRMED whether AWS accepts a second CreateHsm meanwhile.
     """
     counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
     steps: list[Step] = []
@@ -160,7 +166,13 @@ def add_steps(cluster: Cluster, zones: Sequence[str], preconditions: tuple[Preco
 def create_step(
     cluster: Cluster, zone: str, wanted: int, name: str, preconditions: tuple[Precondition, ...] = (), address: str = ""
 ) -> Step:
-    """CreateHsm in a zone that has `wanted` HSMs afterwards; the result `name` holds the new id."""
+    """Return the step that calls CreateHsm in a zone.
+
+    Args:
+        wanted: How many HSMs the zone has afterwards.
+        name: The name of the step result that will hold the new HSM's id.
+        address: The IP address that the HSM must get; empty for any.
+    """
     says = f"create an HSM in {zone}"
     if address:
         says += f" at {address}"
@@ -169,13 +181,17 @@ def create_step(
         says=says,
         inputs=HsmCreation(zone=zone, wanted=wanted, name=name, address=address or None).stored(),
         states=frozenset({cluster.state}),
-        permissions=_CREATES,
+        permissions=_CREATE_PERMISSIONS,
         preconditions=preconditions,
     )
 
 
 def wait_step(zone: str, wanted: int, name: str) -> Step:
-    """Wait until a zone has `wanted` ACTIVE HSMs."""
+    """Return the step that waits until a zone has `wanted` HSMs and the new one is ACTIVE.
+
+    Args:
+        name: The name of the step result that holds the new HSM's id.
+    """
     return Step(
         action=ClusterAction.WAIT_HSM,
         says="wait until the HSM is ACTIVE",
@@ -187,7 +203,7 @@ def wait_step(zone: str, wanted: int, name: str) -> Step:
 
 
 def asking_for(steps: Sequence[Step], old_addresses: Mapping[str, Sequence[str]]) -> tuple[Step, ...]:
-    """The steps, with each CreateHsm asking for one of the old addresses of its zone while there are any."""
+    """Return the steps with each CreateHsm asking for an old address of its zone, while any are left."""
     unused_addresses = {zone: list(addresses) for zone, addresses in old_addresses.items()}
 
     def with_old_address(step: Step) -> Step:
@@ -204,13 +220,13 @@ def asking_for(steps: Sequence[Step], old_addresses: Mapping[str, Sequence[str]]
 
 
 def check_clients_step() -> Step:
-    """Compare the addresses that the client hosts have with those of the HSMs."""
+    """Return the step that compares the addresses on the client hosts with those of the HSMs."""
     says = "check which clients need new addresses"
     return Step(action=ClusterAction.CHECK_ADDRESSES, says=says, effect=Effect.WAIT, permissions=DESCRIBES)
 
 
 def compare_counts_step(cluster: Cluster) -> Step:
-    """Wait until all ACTIVE HSMs have held the same number of token keys for some time."""
+    """Return the step that waits until all ACTIVE HSMs have had equal token key counts for some time."""
     return Step(
         action=ClusterAction.WAIT_COUNTS,
         says="wait until all HSMs hold the same number of token keys",
@@ -222,7 +238,11 @@ def compare_counts_step(cluster: Cluster) -> Step:
 
 
 def catch_up_step(cluster: Cluster, replaced: str) -> Step:
-    """Wait until a new HSM holds as many token keys as the HSMs that remain; the one that it replaces may differ."""
+    """Return the step that waits until a new HSM holds as many token keys as the HSMs that remain.
+
+    Args:
+        replaced: The id of the HSM that is being replaced, whose count may differ.
+    """
     remaining = [hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id != replaced] or [replaced]
     return replace(
         compare_counts_step(cluster),
@@ -239,9 +259,11 @@ def remove_steps(
     *,
     to_nothing: bool = False,
 ) -> tuple[Step, ...]:
-    """Steps that delete HSMs one after the other; `preconditions` are checked before each.
+    """Return the steps that delete HSMs one after the other; `preconditions` are checked before each.
 
-    `joining` counts by zone the HSMs that earlier steps of the plan create; `to_nothing` means that no HSM remains.
+    Args:
+        joining: By zone, the number of HSMs that earlier steps of the plan create.
+        to_nothing: Whether the cluster has no HSM afterwards.
     """
     counts = Counter(hsm.zone for hsm in existing_hsms(cluster))
     counts.update(joining)
@@ -259,7 +281,7 @@ def remove_steps(
 
 
 def wait_backup_step(cluster: Cluster) -> Step:
-    """Wait for the backup that CloudHSM takes when an HSM is deleted, and record its id."""
+    """Return the step that waits for the backup that CloudHSM takes when an HSM is deleted."""
     return Step(
         action=ClusterAction.WAIT_BACKUP,
         says="wait until the new backup is READY, and record its ID",
@@ -309,10 +331,9 @@ def _has_failed(hsm: Hsm, awaited: Collection[str]) -> bool:
 
 
 def find_hsm(cluster: Cluster, name: str) -> Hsm:
-    """The HSM with this id, IP address or network interface.
+    """Return the HSM with this id, IP address or network interface.
 
-    Raises:
-        Conflict: the cluster has no such HSM, or it is being deleted.
+    Raises Conflict if the cluster has no such HSM, or it is being deleted.
     """
     for hsm in existing_hsms(cluster):
         if name in (hsm.hsm_id, hsm.address, hsm.eni_id):

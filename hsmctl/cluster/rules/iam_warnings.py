@@ -1,4 +1,8 @@
-"""What a policy allows beyond what its name or its options suggest."""
+"""Warns where a policy from `iam policy` allows more than its name or its options suggest.
+
+The options `--only`, `--in` and `--tag` limit a policy to a cluster, a region or a tag, but some actions, such as
+DeleteHsm, stay unlimited. The command prints these warnings with the policy.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from hsmctl.aws.iam_policy import DRILL_TAG, PolicyRole, PolicyScope
 
 
 def policy_warnings(role: PolicyRole, scope: PolicyScope) -> Iterator[str]:
-    """Sentences for whoever attaches the policy."""
+    """Yield the warnings for the policy of this role, limited to this scope."""
     one_cluster = scope.cluster != "*"
     limited = one_cluster or scope.region != "*"
     if role is PolicyRole.BACKUP and scope.tag:

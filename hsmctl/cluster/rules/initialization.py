@@ -1,4 +1,8 @@
-"""The initialization of a cluster: its current step, the next step, and when it must stop.
+"""The rules of a cluster's initialization: its current stage, what may happen next, and its steps.
+
+`cluster init` and `cluster up` call these functions with the cluster as AWS describes it and with an `Initialization`,
+which is hsmctl's stored record of what was fetched, verified and signed so far. `authority` holds the step inputs that
+say which CA signs, and `identity` those that name the root certificates for the hardware check, or skip it.
 
 The order follows the user guide (initialize-cluster, verify-hsm-identity): create the first HSM, fetch the CSR, verify
 the hardware, sign the CSR with the operator's CA, call InitializeCluster, activate. The SHA-256 of the CSR is stored,
@@ -25,7 +29,8 @@ from hsmctl.cluster.rules.cluster_steps import DESCRIBES
 from hsmctl.state.rules.initialization import Initialization
 
 SHORT_ANCHOR = timedelta(days=5 * 365)
-"""A trust anchor that ends earlier gets a warning; AWS's guide makes one for 3652 days (initialize-cluster)."""
+"""A trust anchor that expires within this time gets a warning. AWS's guide makes one for 3652 days
+(initialize-cluster)."""
 
 _SUBMITTED_STATES = (ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
 
@@ -37,7 +42,7 @@ class InitializationStep(StrEnum):
     NO_CSR = "no csr"
     CSR = "csr there"
     CHANGED = "csr changed"
-    """It is not the CSR that was verified or signed."""
+    """The cluster's current CSR is not the one that was verified or signed."""
     VERIFIED = "verified"
     SIGNED = "signed"
     SUBMITTED = "submitted"
@@ -63,15 +68,19 @@ class Submission(Inputs):
     """The inputs of the step that calls InitializeCluster."""
 
     anchor_sha256: str | None = None
-    """The CA that was confirmed, if it has signed already."""
+    """The SHA-256 of the CA certificate that the operator confirmed; None if no CA had signed yet."""
     host: str | None = None
     """The client host that is to activate the cluster, and must reach its HSM first."""
     waived: str | None = None
-    """The reason for not testing that."""
+    """The operator's reason for not testing that `host` reaches the HSM."""
 
 
 def initialization_status(cluster: Cluster, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
-    """The current step of a cluster's initialization; `csr_sha256` is of its current CSR, or empty."""
+    """Return the stage of a cluster's initialization and the next command.
+
+    Args:
+        csr_sha256: The SHA-256 of the cluster's current CSR; empty if it has none.
+    """
     name = cluster.cluster_id
     if cluster.state is ClusterState.ACTIVE and not cluster.hsms:
         return InitializationStatus(InitializationStep.ACTIVE, Command("hsm add", cluster=name))
@@ -93,10 +102,11 @@ def initialization_status(cluster: Cluster, initialization: Initialization, csr_
         return InitializationStatus(InitializationStep.NO_CSR, commands)
     if not csr_sha256:
         return InitializationStatus(InitializationStep.NO_CSR, Command("hsm wait", cluster=name))
-    return _with_csr(name, initialization, csr_sha256)
+    return _status_with_csr(name, initialization, csr_sha256)
 
 
-def _with_csr(name: str, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
+def _status_with_csr(cluster_id: str, initialization: Initialization, csr_sha256: str) -> InitializationStatus:
+    """Return the status of an uninitialized cluster that has a CSR."""
     if initialization.signed_csr_sha256:
         if initialization.signed_csr_sha256 != csr_sha256:
             critical = (
@@ -105,24 +115,26 @@ def _with_csr(name: str, initialization: Initialization, csr_sha256: str) -> Ini
             return InitializationStatus(
                 InitializationStep.CHANGED,
                 "find out which (CloudTrail), then "
-                + Command("cluster init csr", cluster=name, options={"--restart": True}),
+                + Command("cluster init csr", cluster=cluster_id, options={"--restart": True}),
                 critical,
             )
-        return InitializationStatus(InitializationStep.SIGNED, Command("cluster init submit", cluster=name))
+        return InitializationStatus(InitializationStep.SIGNED, Command("cluster init submit", cluster=cluster_id))
     if initialization.verified_sha256 == csr_sha256:
-        return InitializationStatus(InitializationStep.VERIFIED, Command("cluster init sign", cluster=name))
+        return InitializationStatus(InitializationStep.VERIFIED, Command("cluster init sign", cluster=cluster_id))
     if initialization.csr_sha256 not in ("", csr_sha256):
         return InitializationStatus(
-            InitializationStep.CHANGED, Command("cluster init csr", cluster=name, options={"--restart": True})
+            InitializationStep.CHANGED, Command("cluster init csr", cluster=cluster_id, options={"--restart": True})
         )
-    return InitializationStatus(InitializationStep.CSR, Command("cluster init verify", cluster=name))
+    return InitializationStatus(InitializationStep.CSR, Command("cluster init verify", cluster=cluster_id))
 
 
 def check_unchanged(cluster_id: str, stored_sha256: str, current_sha256: str, event: str) -> None:
     """Refuse a CSR that differs from the stored one.
 
-    Raises:
-        Conflict: the CSR has changed, or there is none yet.
+    Raises Conflict if the CSR has changed, or there is none yet.
+
+    Args:
+        event: What happened to the stored CSR, for the message, such as "signed".
     """
     if not current_sha256:
         raise Conflict(
@@ -192,7 +204,7 @@ def certificate_warnings(end: datetime, anchor_end: datetime, now: datetime) -> 
 
 
 def check_ca_steps(authority: Mapping[str, str]) -> tuple[Step, ...]:
-    """Find out whether the chosen CA can sign, if that needs a secret."""
+    """Return the step that tests whether the chosen CA can sign; no step if the CA needs no secret."""
     if authority.get("ca") in ("file", "new"):
         says = "check the passphrase of the CA's key"
     elif authority.get("ca") == "token":
@@ -203,7 +215,7 @@ def check_ca_steps(authority: Mapping[str, str]) -> tuple[Step, ...]:
 
 
 def fetch_step() -> Step:
-    """Wait for the CSR of the first HSM."""
+    """Return the step that waits for the CSR of the first HSM and fetches it."""
     return Step(
         action=ClusterAction.WAIT_CSR,
         says="fetch the CSR and the certificates",
@@ -213,7 +225,7 @@ def fetch_step() -> Step:
 
 
 def verify_step(identity: Mapping[str, str]) -> Step:
-    """Check the hardware, unless `identity` says to skip that."""
+    """Return the step that verifies the hardware, or records that this was skipped."""
     says = "verify both hardware certificate chains"
     if "skip" in identity:
         says = "skip the hardware check (UNVERIFIED)"
@@ -221,7 +233,7 @@ def verify_step(identity: Mapping[str, str]) -> Step:
 
 
 def verify_uses(step: Step) -> Uses:
-    """The root certificates of a hardware check."""
+    """Return the files or the setting from which a hardware check takes its root certificates."""
     if "skip" in step.inputs:
         return Uses()
     if step.inputs:
@@ -230,14 +242,14 @@ def verify_uses(step: Step) -> Uses:
 
 
 def sign_step(authority: Mapping[str, str], description: str) -> Step:
-    """Sign with the chosen CA."""
+    """Return the step that signs the CSR with the chosen CA."""
     return Step(
         action=ClusterAction.SIGN_CSR, says=f"sign the HSM's CSR: {description}", effect=Effect.WAIT, inputs=authority
     )
 
 
 def sign_uses(step: Step) -> Uses:
-    """The files or the token of the CA that signs."""
+    """Return the files, token and settings that the signing step needs."""
     authority = step.inputs
     file_inputs = ["certificate", "passphrase_file", "signed", "anchor"]
     if "token" not in authority:  # on a token, the key is a name
@@ -253,7 +265,7 @@ def sign_uses(step: Step) -> Uses:
 
 
 def submit_step(submission: Submission) -> Step:
-    """Initialize the cluster, which cannot be undone."""
+    """Return the step that calls InitializeCluster, which cannot be undone."""
     says = "send the signed certificate and the trust anchor to AWS"
     if submission.host and not submission.waived:
         says = f"check that {submission.host} reaches the HSM, then {says}"

@@ -1,4 +1,9 @@
-"""The size that a cluster is meant to have. Checks and audits judge by it; the guards of changes do not."""
+"""The number of HSMs and Availability Zones that a cluster is meant to have.
+
+The operator can state it with the settings `min_hsms` and `min_azs`; the default is two of each. Checks and audits
+report a cluster that is smaller. The safety checks before a change do not use these settings. A cluster with `min_hsms`
+0 may be *parked*, that is, left without HSMs on purpose.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,7 @@ class IntendedSize:
         return len(cluster.active_hsms) >= self.hsms and len(cluster.active_zones) >= self.zones
 
     def lowered_settings(self, cluster: Cluster) -> dict[str, str]:
-        """Return the settings which state that a smaller cluster is meant to be as it is."""
+        """Return the settings that would declare a too small cluster's present size to be intended."""
         hsm_count = len(cluster.active_hsms)
         zone_count = len(cluster.active_zones)
         settings = {}

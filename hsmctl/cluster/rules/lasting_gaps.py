@@ -1,11 +1,16 @@
-"""Which HSMs have been behind the fullest one for 15 minutes, while applications create and delete keys.
+"""Tells a lost key from normal fluctuation in the key counts that HSMs report to CloudWatch.
 
-Values of the same minute are compared. Even those differ on a healthy cluster: a key can be on its way, and AWS
-does not say that it counts all HSMs at the same second. Such gaps come and go, and the gap of a lost key stays. So the
-gap must stay above what its own movement from minute to minute, and the growth of the cluster, can explain.
+The *fullest* HSM is the one with the highest counts recently, and another HSM's *gap* is how far its count is below
+that. `gap_trend` finds gaps that have lasted for 15 minutes, and `present_gaps` those that exist now. The sync check
+and the safety checks of changes both judge counts by this module.
+
+Values of the same minute are compared. Even those differ on a healthy cluster: a key may not have been copied yet, and
+AWS does not say that it counts all HSMs at the same second. Such gaps come and go, whereas the gap of a lost key stays.
+So a gap counts only if it stays above what its own variation from minute to minute, and the growth of the cluster, can
+explain.
 
 Nor does AWS say that HSMs report in the same minute. Where two do not, each count is compared with the other HSM's
-values before and after it. The sync check and the safety checks of changes both judge counts by this module.
+values before and after it.
 """
 
 from __future__ import annotations
@@ -20,12 +25,12 @@ from statistics import median_low
 from hsmctl.cluster.rules.count_gaps import SETTLED, CountsByMinute, is_quiet
 
 _MINUTE = timedelta(minutes=1)
-_PERIOD = SETTLED // _MINUTE
+_VALUES_PER_PERIOD = SETTLED // _MINUTE
 """The number of values in the time for which a gap must last."""
 _FEWEST_VALUES = 8
-"""How many of these must have arrived while the counts change."""
-_NEIGHBORS = 7
-"""A gap is the median of so many values."""
+"""How many values of that period must have arrived if the counts are changing."""
+_MEDIAN_WINDOW = 7
+"""The number of consecutive gaps whose median is taken to smooth them."""
 _LONGEST_DELAY = 3
 """The most minutes of growth by which a healthy HSM is taken to be behind."""
 _ALARM_DEVIATIONS = 2.0
@@ -53,7 +58,7 @@ class GapTrend:
     """What the counts show over time."""
 
     lasting: Mapping[str, LastingGap] = field(default_factory=dict)
-    """By HSM."""
+    """The lasting gaps, by HSM id; HSMs without one are left out."""
     smallest: int = 1
     """The smallest loss that these counts would show."""
 
@@ -63,7 +68,7 @@ class PresentGap:
     """How far one HSM is behind another now, however long that has lasted."""
 
     size: int
-    """0 if it is no more than what comes and goes on this cluster."""
+    """The number of missing keys; 0 if the gap is within this cluster's normal fluctuation."""
     smallest: int
     """The smallest gap that these counts would show."""
     is_doubtful: bool
@@ -72,12 +77,15 @@ class PresentGap:
 
 def present_gap(ahead: CountsByMinute, counts: CountsByMinute, now: datetime) -> PresentGap:
     """Compare the counts of one HSM with those of another, which may be ahead."""
-    return _comparison(ahead, counts, _Growth(ahead)).present_gap(now)
+    return _compare(ahead, counts, _Growth(ahead)).present_gap(now)
 
 
 def present_gaps(counts: Mapping[str, CountsByMinute], now: datetime) -> list[tuple[str, PresentGap]]:
-    """The gap of each HSM to the fullest one, and those of the fullest: another may just have overtaken it."""
-    fullest_id = _fullest(counts)
+    """Return (HSM id, gap) for each HSM against the fullest one, and for the fullest against each.
+
+    Both directions are needed, because another HSM may just have overtaken the fullest.
+    """
+    fullest_id = _fullest_hsm_id(counts)
     gaps = []
     for hsm_id in sorted(counts.keys() - {fullest_id}):
         gaps.append((hsm_id, present_gap(counts[fullest_id], counts[hsm_id], now)))
@@ -86,13 +94,18 @@ def present_gaps(counts: Mapping[str, CountsByMinute], now: datetime) -> list[tu
 
 
 def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> GapTrend:
-    """Compare each HSM with the fullest one."""
+    """Find the lasting gaps of all HSMs to the fullest one.
+
+    Args:
+        counts: The counts of each HSM, by its id.
+        now: The current time; None means the time of the fullest HSM's last value.
+    """
     counts = {hsm_id: values for hsm_id, values in counts.items() if values}
     if len(counts) < 2:
         return GapTrend()
-    fullest = counts.pop(_fullest(counts))
+    fullest = counts.pop(_fullest_hsm_id(counts))
     growth = _Growth(fullest)
-    comparisons = {hsm_id: _comparison(fullest, values, growth) for hsm_id, values in counts.items()}
+    comparisons = {hsm_id: _compare(fullest, values, growth) for hsm_id, values in counts.items()}
     overshoots = sum(comparison.overshoots for comparison in comparisons.values())
     now = now or max(fullest)
     lasting = {}
@@ -102,14 +115,15 @@ def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> Gap
     return GapTrend(lasting=lasting, smallest=max(comparison.smallest_loss for comparison in comparisons.values()))
 
 
-def _comparison(fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> _Comparison | _NeighborComparison:
+def _compare(fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> _Comparison | _NeighborComparison:
+    """Compare two HSMs minute by minute if they report in the same minutes, else by adjacent values."""
     if _share_minutes(fullest, counts):
         return _Comparison(fullest, counts, growth)
     return _NeighborComparison(fullest, counts)
 
 
 def _share_minutes(first: CountsByMinute, second: CountsByMinute) -> bool:
-    """Whether most recent values of one of the HSMs have a value of the same minute in the other."""
+    """Return whether most recent values of one HSM have a value of the same minute in the other."""
     end = min(max(first), max(second))
     start = end - SETTLED
     first_minutes = {minute for minute in first if start <= minute <= end}
@@ -117,13 +131,13 @@ def _share_minutes(first: CountsByMinute, second: CountsByMinute) -> bool:
     return 2 * len(first_minutes & second_minutes) > min(len(first_minutes), len(second_minutes))
 
 
-def _fullest(counts: Mapping[str, CountsByMinute]) -> str:
-    """The HSM with which the others are compared."""
+def _fullest_hsm_id(counts: Mapping[str, CountsByMinute]) -> str:
+    """Return the id of the HSM with the highest recent counts, with which the others are compared."""
     start = max(max(values) for values in counts.values()) - SETTLED
     reporting = {hsm_id: values for hsm_id, values in counts.items() if max(values) >= start}
     established = {hsm_id: values for hsm_id, values in reporting.items() if min(values) <= start} or reporting
     if all(_share_minutes(first, second) for first, second in pairwise(established.values())):
-        return _least_behind(counts)
+        return _least_behind_hsm_id(counts)
     recent_means = {
         hsm_id: _mean([count for minute, count in values.items() if minute >= start])
         for hsm_id, values in established.items()
@@ -131,9 +145,9 @@ def _fullest(counts: Mapping[str, CountsByMinute]) -> str:
     return max(recent_means, key=recent_means.__getitem__)
 
 
-def _least_behind(counts: Mapping[str, CountsByMinute]) -> str:
-    """The HSM that was least behind recently, among those that have been counted for long enough."""
-    recent_minutes = sorted({minute for values in counts.values() for minute in values})[-_PERIOD:]
+def _least_behind_hsm_id(counts: Mapping[str, CountsByMinute]) -> str:
+    """Return the id of the HSM with the smallest recent gaps, preferring those with enough values."""
+    recent_minutes = sorted({minute for values in counts.values() for minute in values})[-_VALUES_PER_PERIOD:]
     highest = {
         minute: max(values[minute] for values in counts.values() if minute in values) for minute in recent_minutes
     }
@@ -142,7 +156,7 @@ def _least_behind(counts: Mapping[str, CountsByMinute]) -> str:
         gaps = [count - values[minute] for minute, count in highest.items() if minute in values]
         if gaps:
             has_few_values = len(gaps) < _FEWEST_VALUES or min(values) > recent_minutes[0]
-            is_passed_over = has_few_values and len(recent_minutes) == _PERIOD
+            is_passed_over = has_few_values and len(recent_minutes) == _VALUES_PER_PERIOD
             ranks[hsm_id] = (is_passed_over, sum(gaps) / len(gaps), -len(values))
     return min(ranks, key=ranks.__getitem__)
 
@@ -152,21 +166,24 @@ class _Growth:
 
     def __init__(self, counts: CountsByMinute) -> None:
         minutes = pairwise(counts.items())
-        changes = [(count - earlier) / ((at - before) / _MINUTE) for (before, earlier), (at, count) in minutes]
+        changes = [
+            (count - previous_count) / ((minute - previous_minute) / _MINUTE)
+            for (previous_minute, previous_count), (minute, count) in minutes
+        ]
         # The extremes can be a loss and its repair.
         usual_changes = sorted(changes)[1:-1]
-        recent_changes = sorted(changes[-_PERIOD:])[1:-1]
+        recent_changes = sorted(changes[-_VALUES_PER_PERIOD:])[1:-1]
         self._rate = abs(_mean(usual_changes))
         self._variance = _variance(usual_changes)
         self._recent_rate = abs(_mean(recent_changes))
         self._is_regular = _variance(recent_changes) < self._recent_rate / 6
 
     def explains(self, gap_variance: float) -> float:
-        """The gap that an HSM has if it is counted, or gets new keys, a little later than this one.
+        """Return the gap that a healthy HSM has if it is counted, or gets new keys, a little later.
 
-        If keys change at random moments, such a delay also moves the gap, and its share of the movement of the counts
-        is the delay in minutes; it is doubled, because it is an estimate. Keys that are made by the clock move
-        nothing, so there the delay can be the whole minute and the time of a copy.
+        If keys change at random moments, such a delay also makes the gap vary. The ratio of the gap's variance to that
+        of the counts is then the delay in minutes; it is doubled, because it is an estimate. Keys that are created at
+        regular intervals cause no variation, so there the delay can be a whole minute plus the time of a copy.
         """
         delay = 0.0
         if self._variance:
@@ -185,19 +202,25 @@ class _Comparison:
         self._gaps = [fullest[minute] - counts[minute] for minute in self._minutes]
         self._medians = _medians(self._gaps)
         self._is_static = len({*fullest.values()}) == len({*counts.values()}) == 1
-        self._is_all_there_is = _is_short(fullest, counts)
-        variance = max(_movement(self._gaps, without=2), _movement(self._gaps[-_PERIOD:], without=1))
+        self._has_short_history = _is_history_short(fullest, counts)
+        variance = max(
+            _gap_variance(self._gaps, ignored_changes=2),
+            _gap_variance(self._gaps[-_VALUES_PER_PERIOD:], ignored_changes=1),
+        )
         by_growth = growth.explains(variance)
         margin = _ALARM_DEVIATIONS * sqrt(variance)
-        # Where keys are always on their way, one HSM may be the last to get each, and never catch up.
+        # Where keys are always being copied, one HSM may be the last to get each, and never catch up.
         by_copies = margin if margin >= 1 else 0.0
-        self._least_alarming = int(max(by_growth, by_copies) + margin) + 1
+        self._alarm_threshold = int(max(by_growth, by_copies) + margin) + 1
         # A loss must exceed that in nearly all minutes, even if the HSM is otherwise ahead and the estimates vary.
-        self._surely_alarming = self._least_alarming + int(by_growth / 2 + by_copies + margin)
+        self._reliably_detected_loss = self._alarm_threshold + int(by_growth / 2 + by_copies + margin)
 
     @property
     def overshoots(self) -> int:
-        """How often the gap was larger for a moment. That shows changes on their way, which can also lower it."""
+        """The number of minutes in which the gap was above its median.
+
+        Such peaks show that changes are being copied, which can also lower the gap for a moment.
+        """
         return sum(gap > median for gap, median in zip(self._gaps, self._medians, strict=True))
 
     @property
@@ -205,30 +228,35 @@ class _Comparison:
         """The smallest loss that is found in nearly every case; 1 if too little is known."""
         if len(self._gaps) < _FEWEST_VALUES:
             return 1
-        return self._surely_alarming
+        return self._reliably_detected_loss
 
     def lasting_gap(self, now: datetime, overshoots: int) -> LastingGap | None:
-        """The gap, if it is still there and has lasted for 15 minutes, or for as long as there are counts at all."""
+        """Return the gap if it is still there and has lasted 15 minutes, or since the counts began.
+
+        Args:
+            overshoots: The number of short peaks in the gaps. The more there are, the more dips below the threshold are
+                tolerated.
+        """
         if not self._gaps or now - self._minutes[-1] > SETTLED:
             return None
-        start = self._start_of_run(self._least_alarming)
+        start = self._start_of_run(self._alarm_threshold)
         if start is None or not self._has_lasted(start):
             return None
-        dips = [gap < self._least_alarming for gap in self._gaps[start:][-_PERIOD:]]
+        dips = [gap < self._alarm_threshold for gap in self._gaps[start:][-_VALUES_PER_PERIOD:]]
         has_closed = dips[-1] and (not overshoots or all(dips[-2:]))
         if has_closed or sum(dips) > 1 + 2 * overshoots:
             return None
-        size = min(self._medians[start:][-_PERIOD:])
+        size = min(self._medians[start:][-_VALUES_PER_PERIOD:])
         steady_start = self._start_of_run(size) or 0
         return LastingGap(
             size=size,
             since=self._minutes[start],
             steady_since=self._minutes[steady_start],
-            is_young=self._is_all_there_is,
+            is_young=self._has_short_history,
         )
 
     def present_gap(self, now: datetime) -> PresentGap:
-        """A lasting gap, or that of the last values if changes on their way do not explain it."""
+        """Return the lasting gap, or else that of the last values unless copies in progress explain it."""
         if lasting := self.lasting_gap(now, self.overshoots):
             return PresentGap(size=lasting.size, smallest=self.smallest_loss, is_doubtful=False)
         if is_quiet(self._pair):
@@ -246,20 +274,21 @@ class _Comparison:
                 return PresentGap(size=size, smallest=smallest, is_doubtful=False)
             return PresentGap(size=0, smallest=smallest, is_doubtful=min(self._gaps) > 0)
         size = self._gaps[-1]
-        if size <= self._least_alarming + 2 * min(largest_steps):
+        if size <= self._alarm_threshold + 2 * min(largest_steps):
             size = min(self._gaps[-BUSY_MINUTES:])
-        if size < self._least_alarming:
+        if size < self._alarm_threshold:
             size = 0
         return PresentGap(size=size, smallest=self.smallest_loss, is_doubtful=False)
 
     def _has_lasted(self, start: int) -> bool:
-        if self._is_static and self._is_all_there_is:
+        """Return whether a gap that began at index `start` has enough values and has lasted long enough."""
+        if self._is_static and self._has_short_history:
             return True
         has_enough_values = self._is_static or len(self._gaps) - start >= _FEWEST_VALUES
         return has_enough_values and self._minutes[-1] - self._minutes[start] >= SETTLED - _MINUTE
 
     def _start_of_run(self, size: int) -> int | None:
-        """The index from which on the gap had at least this size; None if it has not now."""
+        """Return the index from which on the gap had at least this size; None if it is smaller now."""
         start = None
         for index in reversed(range(len(self._gaps))):
             if self._medians[index] < size:
@@ -270,7 +299,7 @@ class _Comparison:
 
 
 class _NeighborComparison:
-    """The gaps between the values of two HSMs that follow one another.
+    """Compares two HSMs that report in different minutes, by pairs of values that are adjacent in time.
 
     A change between two values widens one gap and not the next, and growth widens every other one. A loss widens all.
     """
@@ -294,27 +323,30 @@ class _NeighborComparison:
         moving = [values for values in self._pair if len(values) > 1]
         usual_step = min((_usual_step(values) for values in moving), default=0.0)
         recent_step = min((_largest_recent_step(values) for values in moving), default=0)
-        self._least_alarming = round(usual_step) + 1
-        self.smallest_loss = self._least_alarming + max(recent_step, round(3 * usual_step))
-        self._run = list(takewhile(lambda gap: gap >= self._least_alarming, reversed(self._gaps)))
+        self._alarm_threshold = round(usual_step) + 1
+        self.smallest_loss = self._alarm_threshold + max(recent_step, round(3 * usual_step))
+        self._run = list(takewhile(lambda gap: gap >= self._alarm_threshold, reversed(self._gaps)))
 
     def lasting_gap(self, now: datetime, _overshoots: int) -> LastingGap | None:
-        """The gap, if every value of 15 minutes shows it, or every value since the counts began."""
+        """Return the gap if every value of 15 minutes shows it, or every value since the counts began."""
         if not self._run or now - min(map(max, self._pair)) > SETTLED:
             return None
         since = self._minutes[-len(self._run)]
-        is_all_there_is = len(self._run) == len(self._gaps) and _is_short(*self._pair, period=2 * SETTLED)
+        spans_short_history = len(self._run) == len(self._gaps) and _is_history_short(*self._pair, period=2 * SETTLED)
         has_lasted = self._minutes[-1] - since >= SETTLED - _MINUTE
         is_static = not any(step for counts in self._pair for step in _steps(counts))
-        if not (has_lasted or (is_all_there_is and is_static)):
+        if not (has_lasted or (spans_short_history and is_static)):
             return None
-        size = median_low(self._run[:_NEIGHBORS])
+        size = median_low(self._run[:_MEDIAN_WINDOW])
         steady_run = list(takewhile(lambda gap: gap >= size, self._run))
         steady_since = self._minutes[-max(len(steady_run), 1)]
         return LastingGap(size=size, since=since, steady_since=steady_since, is_young=not has_lasted)
 
     def present_gap(self, now: datetime) -> PresentGap:
-        """A lasting gap, or one that a count has to both of its neighbors; on a busy cluster, several counts."""
+        """Return the lasting gap, or one that a count has to the other HSM's values before and after it.
+
+        On a busy cluster, several counts in a row must have that gap.
+        """
         needed_values = 2 if is_quiet(self._pair) else BUSY_MINUTES + 1
         size = 0
         if len(self._run) >= needed_values or (len(self._run) > 1 and self.lasting_gap(now, 0)):
@@ -322,17 +354,21 @@ class _NeighborComparison:
         return PresentGap(size=size, smallest=self.smallest_loss, is_doubtful=not size and min(self._gaps) > 0)
 
 
-def _is_short(first: CountsByMinute, second: CountsByMinute, period: timedelta = SETTLED) -> bool:
-    """Whether all values of the two HSMs are of less than this period."""
+def _is_history_short(first: CountsByMinute, second: CountsByMinute, period: timedelta = SETTLED) -> bool:
+    """Return whether all values of the two HSMs together span less than this period."""
     return max(max(first), max(second)) - min(min(first), min(second)) < period - _MINUTE
 
 
 def _steps(counts: CountsByMinute) -> list[int]:
+    """Return the absolute change from each count to the next."""
     return [abs(later - earlier) for earlier, later in pairwise(counts.values())]
 
 
 def _usual_step(counts: CountsByMinute) -> float:
-    """The root mean square of the changes from one value to the next, without the largest: that can be an import."""
+    """Return the root mean square of the changes between counts, ignoring the largest.
+
+    The largest change can be a bulk import of keys.
+    """
     return sqrt(_mean([step**2 for step in sorted(_steps(counts))[:-1]]))
 
 
@@ -342,18 +378,22 @@ def _largest_recent_step(counts: CountsByMinute) -> int:
 
 
 def _medians(gaps: Sequence[int]) -> Sequence[int]:
-    """For each value the median of those around it. Too few values are taken as they are."""
-    if len(gaps) < _PERIOD or len({*gaps}) == 1:
+    """Return for each gap the median of those around it; too few gaps are returned unchanged."""
+    if len(gaps) < _VALUES_PER_PERIOD or len({*gaps}) == 1:
         return gaps
-    middle = _NEIGHBORS // 2
-    medians = [sorted(gaps[first : first + _NEIGHBORS])[middle] for first in range(len(gaps) - _NEIGHBORS + 1)]
+    middle = _MEDIAN_WINDOW // 2
+    medians = [sorted(gaps[first : first + _MEDIAN_WINDOW])[middle] for first in range(len(gaps) - _MEDIAN_WINDOW + 1)]
     return [medians[0]] * middle + medians + [medians[-1]] * middle
 
 
-def _movement(gaps: Sequence[int], *, without: int) -> float:
-    """The variance of a gap, from its steps. The largest are left out: they can be a loss and its repair."""
+def _gap_variance(gaps: Sequence[int], *, ignored_changes: int) -> float:
+    """Estimate the variance of a gap from its changes between consecutive minutes.
+
+    Args:
+        ignored_changes: How many of the largest changes to leave out, because they can be a loss and its repair.
+    """
     squares = sorted((later - earlier) ** 2 for earlier, later in pairwise(gaps))
-    return _mean(squares[:-without]) / 2
+    return _mean(squares[:-ignored_changes]) / 2
 
 
 def _mean(values: Sequence[float]) -> float:

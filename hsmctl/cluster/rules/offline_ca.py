@@ -1,4 +1,9 @@
-"""A `cluster up` that has stopped for an offline CA, and the command that goes on as it began."""
+"""Builds the command that continues a `cluster up` which has paused for an offline CA.
+
+With an offline CA, `cluster up` writes the cluster's CSR to a file and ends. Once the CSR is signed, the operator runs
+it again with the certificate. This module recovers the options of the first run from the journal, so that the suggested
+command repeats them.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,10 @@ _HOST_WAIVERS = ("--switch-client", "--allow-unreachable")
 
 @dataclass(frozen=True, kw_only=True)
 class LaterOptions(Inputs):
-    """The options that take effect only after the signature. The step that writes the CSR stores them."""
+    """The options of `cluster up` that take effect only after the CSR is signed.
+
+    They are stored as inputs of the step that writes the CSR. The sinks are where the admins' passwords are saved.
+    """
 
     hsms: int | None = None
     trust_anchor: str | None = None
@@ -27,8 +35,15 @@ class LaterOptions(Inputs):
 
 
 def continuation(cluster: Cluster, operations: Iterable[Operation]) -> Command | None:
-    """The command that goes on after the cluster's last pause, with a blank for the certificate; None without one."""
-    pauses = [operation for operation in operations if operation.target == cluster.cluster_id and _paused(operation)]
+    """Return the command that continues after the cluster's last pause; None if it never paused.
+
+    While the cluster is uninitialized, the command has a placeholder for the signed certificate.
+    """
+    pauses = [
+        operation
+        for operation in operations
+        if operation.target == cluster.cluster_id and _has_paused_for_signature(operation)
+    ]
     if not pauses:
         return None
     plan = pauses[-1].plan
@@ -49,5 +64,5 @@ def continuation(cluster: Cluster, operations: Iterable[Operation]) -> Command |
     return Command("cluster up", name, cluster=None, options=given_options)
 
 
-def _paused(operation: Operation) -> bool:
+def _has_paused_for_signature(operation: Operation) -> bool:
     return operation.state is OperationState.FINISHED and "csr_file" in operation.found

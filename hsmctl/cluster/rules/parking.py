@@ -1,6 +1,10 @@
-"""Parking: a cluster that was scaled to zero on purpose keeps its keys in a backup, and its clients keep old addresses.
+"""Decides whether a cluster is parked, whether its keys are safe, and which addresses it had.
 
-AWS does not say why a cluster has no HSMs, or which addresses they had; its intended size and the journal do.
+A *parked* cluster was scaled to zero HSMs on purpose. Its keys are in its last backup, and its clients keep the old
+addresses. AWS does not say why a cluster has no HSMs, or which addresses they had, so both are derived from the setting
+`min_hsms` and from the operations in the journal.
+
+Checks use `find_parking` to avoid a false alarm. Plans that add HSMs again use `old_addresses` and `address_advice`.
 """
 
 from __future__ import annotations
@@ -29,14 +33,14 @@ class Parking:
     """Says where the keys are while a cluster has no HSM on purpose."""
 
     backup: Backup | None
-    """The READY backup that has them."""
+    """The READY backup that holds the keys; None if there is none, or the backups were not read."""
     risk: str = ""
-    """What is known to threaten them."""
+    """A sentence on what threatens the keys, such as the backup's expiry; empty if nothing is known."""
     fix: Fix = NO_FIX
 
     @property
     def says(self) -> str:
-        """Return the state of the cluster, to follow its name."""
+        """A description of the cluster's state that completes "CLUSTER is …"."""
         if self.backup is None:
             return "parked without HSMs"
         return f"parked without HSMs; its keys are in {self.backup.backup_id}"
@@ -54,9 +58,13 @@ def find_parking(
     backups: Sequence[Backup] | None,
     now: datetime,
 ) -> Parking | None:
-    """Return how a cluster is parked, or None. A stated size decides; without one, hsmctl must have parked it.
+    """Return the backup and the risks of a parked cluster, or None if the cluster is not parked.
 
-    `backups` is None if they were not read.
+    If `min_hsms` is set, the cluster is parked if that is 0. Otherwise the journal must show that hsmctl removed its
+    last HSM.
+
+    Args:
+        backups: The cluster's backups; None if they were not read.
     """
     if cluster.state is not ClusterState.ACTIVE or any(hsm.state not in _WITHOUT_KEYS for hsm in cluster.hsms):
         return None

@@ -1,4 +1,9 @@
-"""What restore drills have shown about backups, according to the journal."""
+"""Reads the results of earlier restore tests from the journal.
+
+A *drill* (`backup drill`) restores a backup into a temporary cluster and checks it. The results let `backup check`
+report an unresolved failure, and keep other commands from recommending or relying on a backup that failed. Every
+`drills` parameter must be sorted newest first, as `past_drills` returns it.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,7 @@ class PastDrill:
 
 
 def past_drills(records: Iterable[Mapping[str, Any]]) -> tuple[PastDrill, ...]:
-    """The drills with a verdict, newest first; garbled records are left out."""
+    """Return the drills that passed or failed, newest first; malformed records are left out."""
     drills = []
     for record in records:
         if record.get("kind") != RECORD:
@@ -53,7 +58,7 @@ def past_drills(records: Iterable[Mapping[str, Any]]) -> tuple[PastDrill, ...]:
 
 
 def failure_of(backup: Backup, drills: Sequence[PastDrill]) -> PastDrill | None:
-    """The last drill of a backup, or of the one that it is a copy of, if that drill failed."""
+    """Return the last drill of a backup, or of the one that it is a copy of, if that drill failed."""
     last = next((drill for drill in drills if drill.backup_id in (backup.backup_id, backup.source_backup)), None)
     if last is None or last.passed:
         return None
@@ -61,12 +66,15 @@ def failure_of(backup: Backup, drills: Sequence[PastDrill]) -> PastDrill | None:
 
 
 def without_failed(backups: Iterable[Backup], drills: Sequence[PastDrill]) -> tuple[Backup, ...]:
-    """The backups that can be recommended."""
+    """Return the backups whose last drill did not fail, including those that were never tested."""
     return tuple(backup for backup in backups if failure_of(backup, drills) is None)
 
 
 def unresolved_failure(cluster_id: str, drills: Sequence[PastDrill]) -> PastDrill | None:
-    """A failed drill counts until the same backup or a newer one passes."""
+    """Return the cluster's newest failed drill that no later drill has resolved, or None.
+
+    A failure is resolved when the same backup or a newer one passes.
+    """
     passed_backup_times: list[datetime] = []
     for drill in drills:
         if drill.cluster_id != cluster_id:
@@ -79,7 +87,7 @@ def unresolved_failure(cluster_id: str, drills: Sequence[PastDrill]) -> PastDril
 
 
 def next_drill(failed: PastDrill, newest: Backup | None) -> str:
-    """The command that resolves a failure; `newest` is the cluster's newest READY backup."""
+    """Return advice on the drill that can resolve a failure; `newest` is the newest READY backup."""
     command = Command("backup drill", cluster=failed.cluster_id)
     is_newer = newest and newest.created and newest.created > failed.backup_at
     if is_newer:

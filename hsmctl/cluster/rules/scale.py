@@ -1,6 +1,7 @@
-"""How many HSMs each zone should have, and which HSMs to add or remove for that.
+"""Decides how many HSMs each Availability Zone should have, and which HSMs to add or remove.
 
-HSMs are counted, not compared by id: an HSM that CloudHSM replaces gets a new id and sometimes a new address.
+`cluster scale` and `hsm add` turn these decisions into plan steps. HSMs are counted, not compared by id: an HSM that
+CloudHSM replaces gets a new id and sometimes a new address.
 """
 
 from __future__ import annotations
@@ -32,10 +33,12 @@ def emptiest_zones(
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
 ) -> tuple[str, ...]:
-    """Return the zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`.
+    """Return a zone for each of `count` new HSMs, choosing the emptiest zone each time.
 
-    `blocked` counts by zone the clients that cannot reach it; only the zones that most clients reach are used. The
-    `avoided` get none.
+    Args:
+        preferred: The zones that win among equally empty ones.
+        blocked: By zone, the number of clients that cannot reach it. Only the zones with the lowest number are used.
+        avoided: The zones that get no HSM.
     """
     blocked_clients = Counter(blocked)
     counts = {zone: present for zone, present in hsm_counts(cluster).items() if zone not in avoided}
@@ -61,13 +64,14 @@ def balanced_counts(
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
 ) -> dict[str, int]:
-    """Spread `total` HSMs evenly over the zones, with as few changes as possible.
+    """Spread `total` HSMs evenly over the zones with as few changes as possible; return counts by zone.
 
-    Among equal zones, those with the fewest `blocked` clients get an HSM first, then the `preferred`. The `avoided`
-    get no more than they have.
+    Raises Conflict if the cluster has no subnets.
 
-    Raises:
-        Conflict: the cluster has no subnets.
+    Args:
+        preferred: The zones that get an HSM first among otherwise equal ones.
+        blocked: By zone, the number of clients that cannot reach it. A lower number ranks before `preferred`.
+        avoided: The zones that get no more HSMs than they have.
     """
     counts = hsm_counts(cluster)
     if not counts:
@@ -103,18 +107,20 @@ def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str,
     remove = [hsm for hsm in existing_hsms(cluster) if hsm.creation_failed]
     for zone in sorted(missing):
         surplus = max(0, -missing[zone])
-        remove += sorted(usable[zone], key=lambda hsm: _worth(hsm, key_counts))[:surplus]
+        remove += sorted(usable[zone], key=lambda hsm: _removal_rank(hsm, key_counts))[:surplus]
     # The HSM with the most keys goes last: if none remains, the cluster is restored from that one's backup.
-    ordered = sorted(_in_turn(remove), key=lambda hsm: (key_counts.get(hsm.hsm_id, 0.0), hsm.state is HsmState.ACTIVE))
+    ordered = sorted(
+        _alternate_zones(remove), key=lambda hsm: (key_counts.get(hsm.hsm_id, 0.0), hsm.state is HsmState.ACTIVE)
+    )
     return ScaleChange(add=add, remove=tuple(ordered))
 
 
-def _worth(hsm: Hsm, keys: Mapping[str, float]) -> tuple[bool, float, str]:
+def _removal_rank(hsm: Hsm, keys: Mapping[str, float]) -> tuple[bool, float, str]:
     """Sort key for removal: first HSMs that are not ACTIVE, then those with the fewest keys."""
     return hsm.state is HsmState.ACTIVE, keys.get(hsm.hsm_id, 0.0), hsm.hsm_id
 
 
-def _in_turn(hsms: list[Hsm]) -> list[Hsm]:
+def _alternate_zones(hsms: list[Hsm]) -> list[Hsm]:
     """Return the HSMs ordered so that the zones take turns: no zone is emptied while another still has many."""
     turns: Counter[str] = Counter()
     ordered = []

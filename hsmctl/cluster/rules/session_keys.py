@@ -1,7 +1,11 @@
-"""Tells session keys from token keys in audit logs (user guide, audit log reference and interpreting audit logs).
+"""Tells session keys from token keys in an HSM's audit log.
 
-The entry that creates a key does not say which kind it is. A token key is then copied to the other HSMs, and ends with
-a tombstone. A session key is never copied, and is destroyed or ends with its session, without an entry of its own.
+A session key exists on one HSM only, so callers must not mistake its entries for those of a key that the other HSMs
+lack. The entry that creates a key does not say which kind it is, so this module looks at what follows (user guide,
+audit log reference and interpreting audit logs).
+
+A token key is copied to the other HSMs, and its deletion is logged as a tombstone. A session key is never copied. It is
+either destroyed, or ends with its session without an entry of its own.
 """
 
 from __future__ import annotations
@@ -16,11 +20,14 @@ _ENDS_SESSION = frozenset({"CN_CLOSE_SESSION", "CN_SESSION_CLOSE", "CN_APP_FINAL
 
 
 def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) -> set[AuditEntry]:
-    """Return the entries of one HSM's log that are about session keys; when in doubt, an entry is not.
+    """Return the entries of one HSM's log that are about session keys; doubtful ones are left out.
 
-    A key that is not copied and has not ended is a session key if its handle, or its application, has had such keys.
+    A key that was not copied and still exists counts as a session key if its handle was last used for one, or if its
+    application has created session keys with the same opcode.
 
-    Without `has_other_hsms` no key is copied, so the end of a session says nothing about the keys that it made.
+    Args:
+        has_other_hsms: Whether the cluster has more HSMs. If not, no key is copied, so the end of a session says
+            nothing about the keys that it created.
     """
     about_session_keys: set[AuditEntry] = set()
     uncopied: dict[int, list[AuditEntry]] = {}
@@ -40,7 +47,7 @@ def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) 
                 if handle in uncopied and uncopied[handle][0].session == entry.session:
                     end_as_session_key(handle)
         elif entry.opcode in CREATES:
-            for handle in _made_by(entry):
+            for handle in _created_handles(entry):
                 end_as_session_key(handle)  # a token key keeps its handle until its tombstone
                 uncopied[handle] = [entry]
                 handles_by_session[entry.session].add(handle)
@@ -55,14 +62,14 @@ def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) 
         elif entry.handles and entry.handles[0] in uncopied:
             uncopied[entry.handles[0]].append(entry)
     if has_other_hsms:  # keys whose sessions are still open
-        habits = {(application_of(entry), entry.opcode) for entry in about_session_keys if entry.session}
+        session_key_creators = {(application_of(entry), entry.opcode) for entry in about_session_keys if entry.session}
         for handle, (creation, *uses) in uncopied.items():
-            if handle in session_key_handles or (application_of(creation), creation.opcode) in habits:
+            if handle in session_key_handles or (application_of(creation), creation.opcode) in session_key_creators:
                 about_session_keys.update((creation, *uses))
     return about_session_keys
 
 
-def _made_by(creation: AuditEntry) -> tuple[int, ...]:
+def _created_handles(creation: AuditEntry) -> tuple[int, ...]:
     """Return the handles of the new keys. A second handle of an unwrapped key is that of the wrapping key."""
     if creation.opcode == "CN_GENERATE_KEY_PAIR":
         return creation.handles

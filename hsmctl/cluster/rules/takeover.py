@@ -1,4 +1,9 @@
-"""From its initialization until its activation, anyone who reaches the HSM can take a cluster over."""
+"""Builds the warning for a cluster that is initialized but not yet activated.
+
+In that state anyone who reaches the HSM can set the first admin's password, and so take the cluster over. Commands show
+the warning when they end or are interrupted. It is derived from the cluster's state in AWS, or from an operation in the
+journal.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +16,14 @@ _DANGER = "open to takeover: until it is activated, anyone who reaches its HSM c
 
 
 def risk_of(cluster: Cluster) -> str:
-    """The sentence about a cluster that is open to takeover; empty for any other."""
+    """Return the warning for a cluster that is open to takeover; empty for any other cluster."""
     if cluster.state in _OPEN_STATES and not cluster.source_backup_id:
         return f"{cluster.cluster_id} is {_DANGER}"
     return ""
 
 
 def leaves_open(operation: Operation) -> bool:
-    """Whether the operation's cluster is, or may be, initialized and not activated."""
+    """Return whether the operation's cluster is, or may be, initialized and not activated."""
     records = {record.step.action: record for record in operation.steps}
     submission = records.get(ClusterAction.INITIALIZE)
     activation = records.get(ClusterAction.ACTIVATE)
@@ -30,7 +35,10 @@ def leaves_open(operation: Operation) -> bool:
 
 
 def risk_after(operation: Operation) -> str:
-    """The same sentence by the journal alone, because AWS may be what did not answer."""
+    """Return the takeover warning for an operation's cluster; empty if there is no risk.
+
+    Only the journal is used, because the operation may have stopped when AWS did not answer.
+    """
     if not leaves_open(operation):
         return ""
     deciding_actions = (ClusterAction.INITIALIZE, ClusterAction.ACTIVATE)

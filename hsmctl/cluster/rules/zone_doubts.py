@@ -1,4 +1,7 @@
-"""The zones of a cluster in which AWS will probably create no HSM.
+"""Decides in which of a cluster's Availability Zones AWS will probably create no HSM.
+
+Such a zone is *doubtful*: AWS does not list CloudHSM there, or the journal shows a recent refusal or failure. Plans
+avoid doubtful zones, or warn if they use one.
 
 Some zones have no CloudHSM (user guide, regions). AWS accepts a subnet there and refuses only the HSM; the code and the
 text of that refusal are UNCONFIRMED.
@@ -15,25 +18,32 @@ from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.cluster.rules.actions import ClusterAction
 
 _CREATING = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
-_REMEMBERED = timedelta(days=1)
-"""A refusal can have a cause that passes, so its zone is chosen again after this time."""
+_REFUSAL_COUNTS_FOR = timedelta(days=1)
+"""How long a refusal makes its zone doubtful; its cause may be temporary."""
 
 
 @dataclass(frozen=True, slots=True)
 class ZoneDoubts:
-    """Says why each doubtful zone of a cluster may get no HSM; the one that failed last comes last."""
+    """The doubtful zones of a cluster; `reasons` has a sentence for each, the latest refusal last."""
 
     cluster: Cluster
     reasons: Mapping[str, str]
 
     @property
     def avoided(self) -> tuple[str, ...]:
-        """Return the zones that hsmctl does not choose. If all are doubtful, they take turns."""
+        """The zones in which hsmctl places no HSM by itself.
+
+        If all zones are doubtful, the first in `reasons` is allowed, so that they are tried in turn.
+        """
         zones = tuple(self.reasons)
         return zones[1:] if len(zones) == len(self.cluster.subnets) else zones
 
     def warnings(self, new_zones: Collection[str], *, are_named: bool = False) -> Iterator[str]:
-        """Yield what a plan says that creates HSMs in these zones. If the operator named them, none was avoided."""
+        """Yield the warnings for a plan that creates HSMs in `new_zones`.
+
+        Args:
+            are_named: Whether the operator chose the zones, so that there is no avoided zone to mention.
+        """
         for zone, reason in self.reasons.items():
             if zone in new_zones:
                 yield f"{reason}, so it may refuse the new HSM there"
@@ -42,18 +52,22 @@ class ZoneDoubts:
 
 
 def unlisted_reason(zone: str) -> str:
-    """Return what is said of a zone in which CloudHSM has no VPC endpoint."""
+    """Return the reason for doubting a zone in which CloudHSM has no VPC endpoint."""
     return f"AWS does not list CloudHSM in {zone}"
 
 
 def zone_doubts(
     cluster: Cluster, unlisted: Iterable[str], operations: Iterable[Operation], now: datetime
 ) -> ZoneDoubts:
-    """Judge by AWS's list of zones, which is only an indication, and by the cluster's recent operations."""
+    """Find the doubtful zones from AWS's list, which is only an indication, and recent operations.
+
+    Args:
+        unlisted: The cluster's zones for which AWS does not list CloudHSM.
+    """
     working_zones = {hsm.zone for hsm in cluster.hsms if not hsm.creation_failed}
     reasons = {zone: unlisted_reason(zone) for zone in unlisted if zone not in working_zones}
     for operation in operations:
-        if operation.target != cluster.cluster_id or now - (operation.updated_at or now) > _REMEMBERED:
+        if operation.target != cluster.cluster_id or now - (operation.updated_at or now) > _REFUSAL_COUNTS_FOR:
             continue
         for record in operation.steps:
             zone = record.step.inputs.get("zone", "")
