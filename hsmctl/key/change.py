@@ -1,10 +1,14 @@
-"""Deletes, disables, enables and changes keys: the plans and their steps.
+"""Plans and runs the deletion, disabling, enabling, renaming and attribute changes of keys.
 
-Before each step the object is found again by class, id, label and fingerprint; if it is not the same, it is not
-changed. PKCS#11 cannot change attributes of a cluster's keys, so cloudhsm-cli does that.
+Commands call a `plan_*` method, which returns a `Plan`: steps and preconditions as data. After the operator has
+confirmed, the functions in `runners` perform the steps. Disabling a key sets its *uses* (sign, decrypt and so on) to
+false and records them in the journal. A *half* is the private or public key of a pair.
 
-A *replica* is one place where the keys can be reached: a token, a cluster, or a single HSM of the lab. In every
-method, `choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them.
+Before each step the object is found again by class, id, label and fingerprint, and it is changed only if all match.
+PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that.
+
+A *replica* is one place where the keys can be reached: a token, a cluster, or a single HSM of the lab. In every method,
+`choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them.
 """
 
 from __future__ import annotations
@@ -83,20 +87,22 @@ from hsmctl.token.token_opener import permanent_identity
 _logger = logging.getLogger(__name__)
 
 ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
-"""Chooses keys from a token's objects."""
+"""A function that selects the keys to change from the objects that were found on a token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeScope:
-    """The replicas to change, and details for the plan."""
+    """The HSMs or token on which keys are to be changed, and the details that the plan needs."""
 
     replicas: tuple[Replica, ...]
     cluster_id: str | None
+    """None for a token that belongs to no cluster."""
     account: str
     region: str
     names: Sequence[KeyName] = ()
-    """The keys to search for, with what belongs to them. Without names, the choice is made among all keys."""
+    """The keys to search for; their related objects are found too. If empty, all keys are listed."""
     backups: tuple[Backup, ...] = ()
+    """The cluster's usable backups, for the warnings of a deletion."""
     retention_days: int | None = None
     bundle: str = ""
     """The file for approvals, if a key has a quorum."""
@@ -104,21 +110,21 @@ class ChangeScope:
 
 @dataclass(frozen=True, kw_only=True)
 class _HoldInputs(Inputs):
-    """The cluster whose hold is read again."""
+    """Names the cluster whose hold, a stored block on deletions, is checked again before a step."""
 
     cluster_id: str
 
 
 class ChosenKeys(NamedTuple):
-    """The token's objects when a change was planned."""
+    """The objects that were found on a token when a change was planned, and the selected ones."""
 
     replica: Replica
     """The replica that answered."""
     token: ChangedToken
     keys: tuple[Key, ...]
-    """The objects that the scope names and those related to them; or all."""
+    """The objects that the scope names and those related to them; all objects if it names none."""
     chosen: tuple[Key, ...]
-    """The chosen objects."""
+    """The objects to change."""
 
 
 class KeyChange(Service):
@@ -132,43 +138,49 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or one is the only key that can unwrap.
         """
-        replica, token, keys, chosen = self.chosen(scope, choose, seconds, _find_other_unwrapper)
-        to_delete = set(chosen)
+        replica, token, keys, selected = self.chosen(scope, choose, seconds, _find_other_unwrapper)
+        to_delete = set(selected)
         other_unwrappers = [key for key in keys if key not in to_delete and "unwrap" in key.attributes][:1]
-        for key in chosen:
+        for key in selected:
             if is_only_unwrapper(key, [key, *other_unwrappers]):
                 raise Conflict(
                     f"{key.identity} cannot be deleted",
                     "it is the only key here that can unwrap, so every key that it wrapped would be lost",
                     "first wrap those keys again with another key",
                 )
-        uri = exact_uris(keys)
-        name = plan_names(keys)
-        sole_copies = self._sole_copies(scope, replica, chosen, seconds)
-        steps = tuple(delete_step(key, token, name(key), replica.name if key in sole_copies else "") for key in chosen)
-        reports = self._reports(replica, chosen, seconds)
+        uri_for = exact_uris(keys)
+        name_for = plan_names(keys)
+        sole_copies = self._sole_copies(scope, replica, selected, seconds)
+        steps = tuple(
+            delete_step(key, token, name_for(key), replica.name if key in sole_copies else "") for key in selected
+        )
+        reports = self._reports(replica, selected, seconds)
         preconditions = list(owner_checks(reports, self.connection.login(replica).user.lower()))
         if scope.cluster_id:
-            preconditions.append(self._not_on_hold(scope.cluster_id))
+            preconditions.append(self._hold_precondition(scope.cluster_id))
         summary = self.journal.summary()
-        disabled = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
-        for key in chosen:
-            disable: str = DISABLE_INSTEAD
-            if len(chosen) == 1:
-                disable = Command("key disable", label_naming(key, keys) or uri(key), cluster=SAME_CLUSTER)
-            preconditions.append(self._disabled_long_enough(key, name(key), disabled(key), disable, waiver_reason))
+        disabling_record = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
+        for key in selected:
+            disable_hint: str = DISABLE_INSTEAD
+            if len(selected) == 1:
+                disable_hint = Command("key disable", label_naming(key, keys) or uri_for(key), cluster=SAME_CLUSTER)
+            preconditions.append(
+                self._quarantine_precondition(key, name_for(key), disabling_record(key), disable_hint, waiver_reason)
+            )
         warnings = (
-            *self._backup_warnings(scope, keys, chosen),
-            *import_warnings(summary.records_of(IMPORT_RECORD), chosen),
-            _unchanged_halves(
-                other_halves(chosen, keys),
+            *self._backup_warnings(scope, keys, selected),
+            *import_warnings(summary.records_of(IMPORT_RECORD), selected),
+            _unchanged_halves_warning(
+                other_halves(selected, keys),
                 "not deleted",
-                lambda key: Command("key delete", uri(key), cluster=SAME_CLUSTER),
+                lambda key: Command("key delete", uri_for(key), cluster=SAME_CLUSTER),
             ),
-            _kept_certificates(chosen, keys, uri),
-            _lost_by_other_users(reports),
+            _kept_certificates_warning(selected, keys, uri_for),
+            _shared_keys_warning(reports),
         )
-        return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, tuple(preconditions), warnings)
+        return self.make_plan(
+            f"delete {_count_or_name(selected)}", scope, replica, steps, tuple(preconditions), warnings
+        )
 
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
         """Plan to remove all uses from keys, so that applications which need them fail. The journal keeps the uses.
@@ -177,29 +189,29 @@ class KeyChange(Service):
             Conflict: No key was chosen, or none has any uses.
         """
         self._check_changeable(scope)
-        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
-        usable = [key for key in chosen if key.attributes & {*USES}]
+        replica, token, keys, selected = self.chosen(scope, choose, seconds)
+        usable = [key for key in selected if key.attributes & {*USES}]
         if not usable:
             raise Conflict(
-                f"cannot disable {_count_or_name(chosen)}",
+                f"cannot disable {_count_or_name(selected)}",
                 "no permitted uses are left",
                 Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
             )
-        uri = exact_uris(keys)
-        name = plan_names(keys)
+        uri_for = exact_uris(keys)
+        name_for = plan_names(keys)
         steps = tuple(
             change_step(
                 key,
                 token,
                 dict.fromkeys((use for use in USES if use in key.attributes), False),
-                f"disable {key.identity.object_class} {name(key)}",
+                f"disable {key.identity.object_class} {name_for(key)}",
                 "disable",
             )
             for key in usable
         )
-        usable_halves = [half for half in other_halves(chosen, keys) if half.attributes & {*USES}]
-        warning = _unchanged_halves(
-            usable_halves, "not disabled", lambda key: Command("key disable", uri(key), cluster=SAME_CLUSTER)
+        usable_halves = [half for half in other_halves(selected, keys) if half.attributes & {*USES}]
+        warning = _unchanged_halves_warning(
+            usable_halves, "not disabled", lambda key: Command("key disable", uri_for(key), cluster=SAME_CLUSTER)
         )
         return self._attribute_plan(f"disable {_count_or_name(usable)}", scope, replica, steps, warning)
 
@@ -210,30 +222,30 @@ class KeyChange(Service):
             Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
         """
         self._check_changeable(scope)
-        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
+        replica, token, keys, selected = self.chosen(scope, choose, seconds)
         steps = []
-        uri = exact_uris(keys)
-        name = plan_names(keys)
-        disabled = disabled_keys(self.journal.summary().records_of(*DISABLING_RECORDS), token.identity)
-        was_disabled = [key for key in chosen if disabled(key)]
+        uri_for = exact_uris(keys)
+        name_for = plan_names(keys)
+        disabling_record = disabled_keys(self.journal.summary().records_of(*DISABLING_RECORDS), token.identity)
+        was_disabled = [key for key in selected if disabling_record(key)]
         never_disabled = set(other_halves(was_disabled, keys))
-        for key in chosen:
+        for key in selected:
             if key in never_disabled:
                 continue
-            record = disabled(key)
+            record = disabling_record(key)
             if record is None:
                 why = "this machine's journal has no record that it was disabled"
                 raise Conflict(
                     f"cannot enable {key.identity}",
                     why,
                     "set each use that it needs: "
-                    + Command("key set", uri(key), Blank("USE=true"), cluster=SAME_CLUSTER),
+                    + Command("key set", uri_for(key), Blank("USE=true"), cluster=SAME_CLUSTER),
                 )
-            says = f"enable {key.identity.object_class} {name(key)}: {', '.join(record.uses)}"
+            says = f"enable {key.identity.object_class} {name_for(key)}: {', '.join(record.uses)}"
             steps.append(change_step(key, token, dict.fromkeys(record.uses, True), says, "enable"))
-        disabled_halves = [half for half in other_halves(chosen, keys) if disabled(half)]
-        warning = _unchanged_halves(
-            disabled_halves, "not enabled", lambda key: Command("key enable", uri(key), cluster=SAME_CLUSTER)
+        disabled_halves = [half for half in other_halves(selected, keys) if disabling_record(half)]
+        warning = _unchanged_halves_warning(
+            disabled_halves, "not enabled", lambda key: Command("key enable", uri_for(key), cluster=SAME_CLUSTER)
         )
         return self._attribute_plan(f"enable {_count_or_name(was_disabled)}", scope, replica, tuple(steps), warning)
 
@@ -249,31 +261,31 @@ class KeyChange(Service):
         if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
             self._check_changeable(scope)
         new_names: list[Template] = [{name: wanted[name]} for name in ("label", "id") if name in wanted]
-        replica, token, keys, chosen = self.chosen(scope, choose, seconds, lambda search: search.find_each(new_names))
-        if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in chosen):
+        replica, token, keys, selected = self.chosen(scope, choose, seconds, lambda search: search.find_each(new_names))
+        if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in selected):
             self._check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
-            self._check_new_id(scope, key_id, chosen, keys)
+            self._check_new_id(scope, key_id, selected, keys)
         name = plan_names(keys)
-        if len(chosen) > 1:
-            settings = {key: attributes_of_half(key, wanted) for key in chosen}
+        if len(selected) > 1:
+            settings = {key: attributes_of_half(key, wanted) for key in selected}
         else:
-            settings = {key: dict(wanted) for key in chosen}
-        changed = [key for key in chosen if settings[key]]
+            settings = {key: dict(wanted) for key in selected}
+        changed = [key for key in selected if settings[key]]
         steps = tuple(
             change_step(
                 key, token, settings[key], f"set {_as_text(settings[key])} of {key.identity.object_class} {name(key)}"
             )
             for key in changed
         )
-        unchanged_halves = [half for half in other_halves(chosen, keys) if attributes_of_half(half, wanted)]
+        unchanged_halves = [half for half in other_halves(selected, keys) if attributes_of_half(half, wanted)]
         warnings = (
             _lost_uses_warning(settings),
             _irreversible_warning(wanted),
             _trusted_key_advice(wanted) if replica.cluster_id else "",
-            _old_id_warning(wanted, chosen, keys),
-            _shared_label_warning(wanted, chosen, keys),
-            _unchanged_halves(unchanged_halves, "not changed"),
+            _old_id_warning(wanted, selected, keys),
+            _shared_label_warning(wanted, selected, keys),
+            _unchanged_halves_warning(unchanged_halves, "not changed"),
         )
         if isinstance(label := wanted.get("label"), bytes) and not all(map(_is_certificate, changed)):
             check_can_rename_to(replica, label)
@@ -344,16 +356,16 @@ class KeyChange(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """Return how to run the steps of these plans."""
+        """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
         return {
-            KeyAction.DELETE_KEY: Runner(run=self._delete, look=self._look_deleted, uses=token_uses),
-            KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._look_changed, uses=change_uses),
+            KeyAction.DELETE_KEY: Runner(run=self._delete, look=self._results_if_deleted, uses=token_uses),
+            KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._results_if_changed, uses=change_uses),
         }
 
     @property
     def readers(self) -> Mapping[str, Reader]:
-        """Return how to check again, before a deletion starts, whether the cluster is on hold."""
-        return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(_HoldInputs.of(before.inputs).cluster_id)}
+        """The function that checks again, before a deletion starts, whether the cluster is on hold."""
+        return {SafetyCheck.HOLD: lambda before, _: self._hold_precondition(_HoldInputs.of(before.inputs).cluster_id)}
 
     def chosen(
         self,
@@ -362,7 +374,13 @@ class KeyChange(Service):
         seconds: float,
         find_more: Callable[[KeySearch], object] | None = None,
     ) -> ChosenKeys:
-        """Return the chosen objects on the first replica that answers; `find_more` adds what the plan's checks need."""
+        """Search the first replica that answers, and select the objects to change with `choose`.
+
+        Raises Conflict if nothing is selected, or a selected key backs a KMS key.
+
+        Args:
+            find_more: Adds further objects that the plan's checks need to the search.
+        """
 
         def collect(search: KeySearch) -> tuple[Key, ...]:
             search.find_candidates(scope.names)
@@ -378,17 +396,17 @@ class KeyChange(Service):
             return ChosenKeys(replica, changed_token, keys, ())
 
         if scope.replicas[0].is_cli_only:
-            listed = self._listed_by_cli(scope.replicas[0], collect, seconds)
+            listed = self._search_with_cli(scope.replicas[0], collect, seconds)
         else:
             listed = self.connection.token_opener.look(scope.replicas, seconds, list_keys)
-        chosen = tuple(choose(listed.keys))
-        if not chosen:
+        selected = tuple(choose(listed.keys))
+        if not selected:
             where = scope.cluster_id or listed.replica.name
             raise Conflict("no matching key", f"no key on {where} matches", Command("key list", cluster=SAME_CLUSTER))
-        check_no_backing_key(chosen)
-        return listed._replace(chosen=chosen)
+        check_no_backing_key(selected)
+        return listed._replace(chosen=selected)
 
-    def _listed_by_cli(
+    def _search_with_cli(
         self, replica: Replica, collect: Callable[[KeySearch], tuple[Key, ...]], seconds: float
     ) -> ChosenKeys:
         inputs = self.use(PlannedTokens).cli_inputs(replica)
@@ -396,7 +414,7 @@ class KeyChange(Service):
         with self.use(ClusterKeys).source(replica, seconds) as source:
             return ChosenKeys(replica, changed_token, collect(KeySearch(source)), ())
 
-    def _sole_copies(self, scope: ChangeScope, replica: Replica, chosen: Sequence[Key], seconds: float) -> set[Key]:
+    def _sole_copies(self, scope: ChangeScope, replica: Replica, selected: Sequence[Key], seconds: float) -> set[Key]:
         """Return the chosen keys that no other replica of the scope has.
 
         The result is empty if another replica cannot be read, and for a cluster that is reached as one token.
@@ -404,7 +422,7 @@ class KeyChange(Service):
         others = [other for other in scope.replicas if other != replica]
         if scope.cluster_id and not others:
             return set()
-        unseen = {key.identity for key in chosen}
+        unseen = {key.identity for key in selected}
 
         def find_copies(_: Replica, token: Token) -> Sequence[Key]:
             return KeySearch.on(token).find_identities(unseen)
@@ -418,24 +436,24 @@ class KeyChange(Service):
             unseen -= {key.identity for key in copies}
             if not unseen:
                 break
-        return {key for key in chosen if key.identity in unseen}
+        return {key for key in selected if key.identity in unseen}
 
-    def _check_new_id(self, scope: ChangeScope, key_id: bytes, chosen: Sequence[Key], keys: Sequence[Key]) -> None:
-        """Refuse an id that the cluster cannot set, or that would join the key to another one."""
-        what = f"cannot set the id of {_count_or_name(chosen)}"
+    def _check_new_id(self, scope: ChangeScope, key_id: bytes, selected: Sequence[Key], keys: Sequence[Key]) -> None:
+        """Refuse an id if the cluster cannot change ids, or if an unrelated key already has it."""
+        what = f"cannot set the id of {_count_or_name(selected)}"
         if scope.cluster_id and self.account.cluster(scope.cluster_id).hsm_type == "hsm1.medium":
             fix = "create a new key, and give it the id with --id"
             raise UsageError(what, "only hsm2m.medium clusters can change an id", fix)
-        if chosen[0].identity.object_class is ObjectClass.CERTIFICATE:  # it is meant to have its key's id
+        if selected[0].identity.object_class is ObjectClass.CERTIFICATE:  # it is meant to have its key's id
             return
-        for key in _other_keys(chosen, keys):
+        for key in _other_keys(selected, keys):
             if key.identity.key_id == key_id:
                 raise Conflict(what, f"{key.identity.object_class} {key.identity} has this id", "choose another")
 
     def _check_changeable(self, scope: ChangeScope) -> None:
         self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsm.changing)
 
-    def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], chosen: Sequence[Key]) -> tuple[str, ...]:
+    def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], selected: Sequence[Key]) -> tuple[str, ...]:
         if scope.cluster_id is None:
             return ("hsmctl knows of no backup of this token",)
         recorded = self.use(KeyLinter).origins(scope.replicas[0], [replica.name for replica in scope.replicas])
@@ -444,9 +462,9 @@ class KeyChange(Service):
             # A record cannot be tied to one of several keys with the same name.
             ambiguous = {identity for identity, _ in fingerprints_for_uris(keys)}
             origins = {identity: origin for identity, origin in recorded.items() if identity not in ambiguous}
-        return tuple(backup_warnings(scope.backups, scope.retention_days, chosen, origins))
+        return tuple(backup_warnings(scope.backups, scope.retention_days, selected, origins))
 
-    def _not_on_hold(self, cluster_id: str) -> Precondition:
+    def _hold_precondition(self, cluster_id: str) -> Precondition:
         """Check whether the cluster is on hold, which forbids deletions."""
         hold: Outcome[Hold | None]
         try:
@@ -455,7 +473,7 @@ class KeyChange(Service):
             hold = Failed(error)
         return replace(no_hold(cluster_id, hold), inputs=_HoldInputs(cluster_id=cluster_id).stored())
 
-    def _disabled_long_enough(
+    def _quarantine_precondition(
         self, key: Key, name: str, disabled: Disabled | None, disable: str, waiver_reason: str
     ) -> Precondition:
         """Check that a key has been disabled for a week.
@@ -521,7 +539,7 @@ class KeyChange(Service):
         with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
             token.objects.destroy(key)
             with after_change(f"the token accepted the deletion of {key.identity}"):
-                remaining = _same_on(token, key)
+                remaining = _find_same_object(token, key)
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 self.use(CertificateNotes).note_stored(replica, token, deleted=key)
         if remaining:
@@ -541,7 +559,7 @@ class KeyChange(Service):
             remember_deletion(self.connection.history, cluster_id, self.clock.now(), is_deleted)
         return {}
 
-    def _look_deleted(self, step: Step, results: StepResults) -> StepResults | None:
+    def _results_if_deleted(self, step: Step, results: StepResults) -> StepResults | None:
         """Tell a resumed operation whether its deletion has happened: empty results if so, else None."""
         if self._find_same(step, results, key_of_inputs(step.inputs)):
             return None
@@ -579,7 +597,7 @@ class KeyChange(Service):
         if identity_after(key.identity, wanted) != key.identity:
             self.journal.append("key-renamed", {**rename_record(key, wanted), **token_field})
 
-    def _look_changed(self, step: Step, results: StepResults) -> StepResults | None:
+    def _results_if_changed(self, step: Step, results: StepResults) -> StepResults | None:
         """Tell a resumed operation whether its change has happened: empty results if so, else None."""
         wanted = attributes_of_inputs(step.inputs)
         key = key_of_inputs(step.inputs)
@@ -593,7 +611,7 @@ class KeyChange(Service):
     def _find_same(self, step: Step, results: StepResults, key: Key) -> Key | None:
         """Return the object as the token lists it, or None."""
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
-            return _same_on(token, key)
+            return _find_same_object(token, key)
 
 
 def check_can_rename_to(replica: Replica, label: bytes) -> None:
@@ -608,7 +626,7 @@ def _find_other_unwrapper(search: KeySearch) -> None:
         search.find_one_more("unwrap")
 
 
-def _same_on(token: Token, key: Key) -> Key | None:
+def _find_same_object(token: Token, key: Key) -> Key | None:
     """Return the token's object with the class, id, label and fingerprint of this key, or None."""
     identity = key.identity
     for candidate in token.objects.find({"label": identity.label, "id": identity.key_id}):
@@ -622,16 +640,16 @@ def _is_certificate(key: Key) -> bool:
 
 
 def change_uses(step: Step, results: StepResults) -> Uses:
-    """Return the token of a step that changes attributes, and its bundle file."""
+    """Return the resources that an attribute change needs: its token, and its approval bundle file."""
     uses = token_uses(step, results)
     if bundle := ChangeInputs.of(step.inputs).bundle:
         return replace(uses, files=(bundle,))
     return uses
 
 
-def _other_keys(chosen: Sequence[Key], keys: Sequence[Key]) -> list[Key]:
-    """Return the objects that are neither certificates, nor chosen, nor halves of a chosen pair."""
-    own_halves = {*chosen, *other_halves(chosen, keys)}
+def _other_keys(selected: Sequence[Key], keys: Sequence[Key]) -> list[Key]:
+    """Return the objects that are not certificates, not selected, and not halves of a selected pair."""
+    own_halves = {*selected, *other_halves(selected, keys)}
     return [key for key in keys if key not in own_halves and key.identity.object_class is not ObjectClass.CERTIFICATE]
 
 
@@ -643,7 +661,7 @@ def certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
     return [other for other in keys if other.identity == identity]
 
 
-def _lost_by_other_users(reports: Sequence[ReportedKey | None]) -> str:
+def _shared_keys_warning(reports: Sequence[ReportedKey | None]) -> str:
     """Return a warning about the users with whom keys that a plan deletes are shared."""
     shared_keys = [report for report in reports if report and report.shared]
     if not shared_keys:
@@ -652,11 +670,11 @@ def _lost_by_other_users(reports: Sequence[ReportedKey | None]) -> str:
     return f"applications that log in as {printable(some(users))} lose {counted(len(shared_keys), 'shared key')}"
 
 
-def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:
+def _kept_certificates_warning(selected: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:
     """Return a warning about the certificates of private keys that a plan deletes."""
     certificates = [key for key in keys if _is_certificate(key)]
-    of_deleted_keys = [certificate for key in chosen for certificate in certificates_named_like(key, certificates)]
-    kept = [certificate for certificate in of_deleted_keys if certificate not in chosen]
+    of_deleted_keys = [certificate for key in selected for certificate in certificates_named_like(key, certificates)]
+    kept = [certificate for certificate in of_deleted_keys if certificate not in selected]
     if not kept:
         return ""
     if len(kept) > 1:
@@ -665,7 +683,7 @@ def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable
     return f"the certificate {kept[0].identity} is not deleted; to delete it, run: " + delete
 
 
-def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
+def _unchanged_halves_warning(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
     """Return a warning about the halves of pairs that a plan leaves as they are.
 
     `state` completes the sentence, such as "not deleted". `command` returns the command that changes a half too.
@@ -681,7 +699,7 @@ def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key]
     return warning
 
 
-_ONE_WAY = {
+_IRREVERSIBLE_VALUES = {
     **dict.fromkeys(("sensitive", "wrap_with_trusted"), True),
     **dict.fromkeys(("extractable", "copyable", "modifiable"), False),
 }
@@ -690,7 +708,7 @@ _ONE_WAY = {
 
 def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
     """Return a warning about the changes that cannot be undone."""
-    final = {name: value for name, value in wanted.items() if _ONE_WAY.get(name) is value}
+    final = {name: value for name, value in wanted.items() if _IRREVERSIBLE_VALUES.get(name) is value}
     if final:
         return f"setting {_as_text(final)} cannot be undone"
     return ""
@@ -703,22 +721,22 @@ def _trusted_key_advice(wanted: Mapping[str, bool | bytes]) -> str:
     return "if its wrapping key is not trusted yet, an admin marks it with: " + TRUST_WRAPPING_KEY
 
 
-def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:
+def _old_id_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key], keys: Sequence[Key]) -> str:
     """Return a warning for the applications and certificates that use the id which a key loses."""
-    old_id = chosen[0].identity.key_id
+    old_id = selected[0].identity.key_id
     if not old_id or wanted.get("id", old_id) == old_id:
         return ""
     warning = f"applications that find the key by the id {old_id.hex()} stop working"
-    if any(key.identity[:2] == (ObjectClass.CERTIFICATE, old_id) for key in keys if key not in chosen):
+    if any(key.identity[:2] == (ObjectClass.CERTIFICATE, old_id) for key in keys if key not in selected):
         warning += "; its certificate keeps that id, so import it again"
     return warning
 
 
-def _shared_label_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:
+def _shared_label_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key], keys: Sequence[Key]) -> str:
     """Return a warning about another key that has the new label; a certificate is meant to have its key's label."""
-    if "label" not in wanted or chosen[0].identity.object_class is ObjectClass.CERTIFICATE:
+    if "label" not in wanted or selected[0].identity.object_class is ObjectClass.CERTIFICATE:
         return ""
-    for key in _other_keys(chosen, keys):
+    for key in _other_keys(selected, keys):
         if key.identity.label == wanted["label"]:
             return (
                 f"another {key.identity.object_class} already has the label {key.identity}; "
@@ -728,7 +746,7 @@ def _shared_label_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[K
 
 
 def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:
-    """Return a warning about what stops working; a value that a key has already takes nothing away."""
+    """Return a warning about the operations that will stop working; unchanged values are ignored."""
     new_values = {
         name: value
         for key, values in settings.items()
