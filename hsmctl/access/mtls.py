@@ -308,11 +308,11 @@ class MutualTls(AdminPlans):
     def _certificate_problem(self, host: str, cluster_id: str, anchors: Sequence[Anchor]) -> str:
         try:
             with self.connection.console.open(cluster_id, host) as console:
-                entry = console.configuration().of(cluster_id)
-                if entry is None or not entry.client_certificate:
+                path = console.configuration().certificate_of(cluster_id)
+                if not path:
                     return NO_CERTIFICATE
-                pem = self.connection.clients.read(host, entry.client_certificate)
-                self.use(CertificateNotes).note_cli_certificate(cluster_id, host, entry.client_certificate, pem)
+                pem = self.connection.clients.read(host, path)
+                self.use(CertificateNotes).note_cli_certificate(cluster_id, host, path, pem)
                 _certificates().check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
                 if not console.hsms():
                     return "not connected to any HSM"

@@ -163,7 +163,7 @@ def _preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tu
                 doubts[trust.host] = f"{trust.reason}, and whether mTLS is enforced could not be read"
         elif is_enforced is None:
             cut_off.append(trust)
-        elif policy and policy.anchors:  # AWS does not say whether an HSM that needs no certificate ignores a bad one
+        else:  # AWS does not say whether an HSM that needs no certificate ignores a bad one
             doubts[trust.host] = f"{trust.reason}; the HSMs may reject it although mTLS is not enforced"
     checks = []
     if cut_off:

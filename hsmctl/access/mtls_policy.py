@@ -95,7 +95,7 @@ class MtlsPolicies(Service):
         problems_by_path = {"": NO_CERTIFICATE}
         unread = ""
         for path in sorted(set(paths.values()) - {""}):
-            if path in state.missing and not new_path:
+            if path in state.missing:
                 problems_by_path[path] = f"its client certificate {path} does not exist"
                 continue
             try:
@@ -116,10 +116,10 @@ class MtlsPolicies(Service):
         try:
             with self.connection.console.open(cluster.cluster_id) as console:
                 anchors = tuple(anchor.certificate for anchor in console.anchors())
-                entry = console.configuration().of(cluster.cluster_id)
+                certificate_path = console.configuration().certificate_of(cluster.cluster_id)
         except _UNREADABLE:
             return None
-        if anchors and entry and entry.client_certificate:
+        if anchors and certificate_path:
             return MtlsPolicy(anchors=anchors)
         return MtlsPolicy(anchors=anchors, is_enforced=False)
 

@@ -14,11 +14,13 @@ from support.world import CLUSTER, HSMS, NOW, World, lab_context
 
 from hsmctl.access.io.client_certificate import ClientCertificates
 from hsmctl.access.mtls_guard import MtlsGuard
-from hsmctl.access.mtls_policy import MtlsPolicies
+from hsmctl.access.mtls_policy import MtlsPolicies, certificate_paths
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
+from hsmctl.host.rules.mtls import MtlsPolicy
 
 OLD_CA = certificates.root("old", NOW)
 NEW_CA = certificates.root("new", NOW)
@@ -239,3 +241,96 @@ def test_a_restore_names_the_hosts_that_its_backup_does_not_trust(world):
     world.plane.backup_list = (backup,)
     ran = world.run("cluster", "create", "--from-backup", backup.backup_id, *SUBNETS, "--dry-run")
     assert "warning: app2 could not connect afterwards" in ran.out
+
+
+def current_policy(world):
+    return world.service(MtlsPolicies).current(world.plane.held[CLUSTER])
+
+
+def test_a_cluster_without_trust_anchors_does_not_enforce(world):
+    world.cluster.anchors.clear()
+    assert current_policy(world).is_enforced is False
+
+
+def test_a_cluster_that_answers_a_host_without_a_certificate_does_not_enforce(world):
+    world.cluster.client_certificate = ""
+    assert current_policy(world).is_enforced is False
+
+
+def test_a_component_of_two_clusters_presents_the_certificate_of_the_one_that_is_asked(world):
+    entries = (
+        ConfiguredCluster(cluster_id=CLUSTER, addresses=(), client_certificate="/old.pem"),
+        ConfiguredCluster(cluster_id="cluster-other", addresses=(), client_certificate="/new.pem"),
+    )
+    state = world.clients.look("app1")
+    component = replace(state.components[0], configuration=ClientConfiguration(clusters=entries))
+    assert certificate_paths(replace(state, components=(component,)), CLUSTER) == {"cli": "/old.pem"}
+
+
+def check_removal_of_new_ca(world):
+    before = MtlsPolicy(anchors=(OLD_CA.pem, NEW_CA.pem))
+    return world.service(MtlsGuard).check_policy(world.plane.held[CLUSTER], MtlsPolicy(anchors=(OLD_CA.pem,)), before)
+
+
+def test_the_certificate_of_a_host_that_stays_trusted_is_read_once(world):
+    hosts_read = []
+    read = world.clients.read
+    world.clients.read = lambda host, path: hosts_read.append(host) or read(host, path)
+    check_removal_of_new_ca(world)
+    assert sorted(hosts_read) == list(HOSTS)
+
+
+def test_without_enforcement_a_host_without_a_login_is_not_in_doubt(world):
+    world.cluster.enforced = "none"
+    world.context = replace(world.context, clients=(ClientEntry(name="web1", source="10.0.0.9"),))
+    assert check_removal_of_new_ca(world) == ()
+
+
+def restored_cluster(world):
+    """Return a cluster without HSMs that is restored from a backup of a minute ago."""
+    backup = backup_taken(-1)
+    world.plane.backup_list = (backup,)
+    return replace(world.plane.held[CLUSTER], cluster_id="cluster-restored", hsms=(), source_backup_id=backup.backup_id)
+
+
+def test_a_backup_from_before_the_first_trust_anchor_doubts_no_host(world):
+    world.cluster.anchors.clear()
+    world.move_to_new_ca()
+    world.forget_password()
+    state = world.clients.look("app1")
+    assert world.service(MtlsPolicies).of_backup(backup_taken(-1)).anchors == ()
+    assert world.service(MtlsGuard).check_restore(backup_taken(-1), [state]) == ()
+    assert world.service(MtlsGuard).check_host(restored_cluster(world), state) == ()
+
+
+def test_a_cluster_from_a_backup_without_enforcement_doubts_no_host(world):
+    world.cluster.enforced = "none"
+    del world.clients.shown["app1"]
+    assert world.service(MtlsGuard).check_host(restored_cluster(world), world.clients.look("app1")) == ()
+
+
+def test_the_backup_of_a_deleted_cluster_that_the_journal_does_not_know_doubts_no_host(world):
+    del world.plane.held[CLUSTER]
+    assert world.service(MtlsGuard).check_restore(backup_taken(-1), [world.clients.look("app1")]) == ()
+
+
+def without_certificates(plan):
+    """Earlier versions stored only the path of a trust anchor."""
+    steps = tuple(replace(step, inputs={"path": "/new.pem"}) for step in plan.steps)
+    return replace(plan, steps=steps)
+
+
+@pytest.mark.parametrize(
+    "change_plan",
+    [
+        pytest.param(lambda plan: replace(plan, noun="client"), id="another kind of operation"),
+        pytest.param(lambda plan: replace(plan, cluster_id="cluster-other"), id="another cluster"),
+        pytest.param(without_certificates, id="an earlier version"),
+    ],
+)
+def test_the_journal_tells_no_policy_without_a_trust_anchor_of_this_cluster(world, change_plan):
+    world.move_to_new_ca()
+    started = next(record for record in world.journal.written if "plan" in record)
+    started["plan"] = change_plan(started["plan"])
+    del world.plane.held[CLUSTER]
+    assert world.service(MtlsPolicies).of_backup(backup_taken(1)) is None

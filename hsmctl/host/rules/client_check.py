@@ -104,6 +104,11 @@ class ClientConfiguration:
             return self.clusters[0]
         return None
 
+    def certificate_of(self, cluster_id: str) -> str:
+        """Return the path of the client certificate for this cluster; empty if none is configured."""
+        entry = self.of(cluster_id)
+        return entry.client_certificate if entry else ""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Component:
