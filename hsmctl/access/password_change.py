@@ -106,7 +106,7 @@ class PasswordChanges(Service):
         places = self.use(PasswordPlaces)
         source = places.source(cluster, name)
         place = passwords.place_of(source, name)
-        if not place or all(_prompts(step) for step in plan.steps if step.effect is Effect.CHANGE):
+        if all(_prompts(step) for step in plan.steps if step.effect is Effect.CHANGE):
             return plan
         stored = places.stored_password(cluster, name, source)
         password = self._saved_password(place, name, cluster)
@@ -193,7 +193,7 @@ class PasswordChanges(Service):
     def new_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
         """Return the password that a step sets; a generated one is saved first."""
         user = RoleInputs.of(step.inputs)
-        if user.rotate and FINGERPRINT in earlier_results:
+        if FINGERPRINT in earlier_results:
             return (yield from self._staged(step, earlier_results))
         # In the plans of earlier versions, the step that sets a pending password also saves it.
         cluster_id = AdminAccess.of(step.inputs).cluster_id

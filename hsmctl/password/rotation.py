@@ -32,16 +32,16 @@ class PasswordRotation(Service):
     def copy_suffix(self, storage: PasswordStorage) -> str:
         """Return the suffix for a copy of the password: that of a copy which a refused change left, else a new one."""
         for operation in self.connection.operations.all():
-            if operation.state is not OperationState.REFUSED or not operation.plan.steps:
+            if operation.state is not OperationState.REFUSED or KEPT_IN not in operation.found:
                 continue
             inputs = operation.plan.steps[0].inputs
             suffix = inputs.get("copy_suffix")
-            made_copy = inputs.get("sink") == storage.word and KEPT_IN in operation.found
-            if not suffix or not made_copy:
+            if not suffix or inputs.get("sink") != storage.word:
                 continue
-            copied_password = storage.copy(suffix).read()
-            if copied_password is not None and holds(storage, copied_password):
-                return suffix
+            with suppress(Denied):  # IAM may forbid copies; that change has then kept a version instead
+                copied_password = storage.copy(suffix).read()
+                if copied_password is not None and holds(storage, copied_password):
+                    return suffix
         return self.new_suffix()
 
     def new_suffix(self) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,14 +9,14 @@ import keyring
 import pytest
 from keyring.backend import KeyringBackend
 from support import world
-from support.aws.memory_secrets import MemorySecrets
-from support.command_run import Ran, hsmctl
-from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsole, MemoryConsoles, MemorySession
+from support.access.vault import OTHER, Vault
+from support.command_run import hsmctl
+from support.host.memory_clients import ADMIN_PASSWORD
 
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
-from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
@@ -25,7 +24,6 @@ from hsmctl.change.rules.operation import OperationState
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import Role
 from hsmctl.password.iam_statements import password_statements
-from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     CoverageFinding,
@@ -36,10 +34,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     StepAction,
 )
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
-from hsmctl.token.rules.replica import Replica
 
 STORES = ("file", "keyring", "secretsmanager", "ssm")
-OTHER = "cluster-b3c4d5e6f7g"
 LEAKED = "Leaked-in-March1"
 RESTORE = "cluster create --from-backup backup-q2w3e4r5t6y --subnet subnet-a --subnet subnet-b --dry-run"
 
@@ -59,94 +55,6 @@ class MemoryKeyring(KeyringBackend):
 
     def delete_password(self, service, username):
         del self.entries[service, username]
-
-
-class LosingSession(MemorySession):
-    def change_password(self, *arguments):
-        super().change_password(*arguments)
-        raise Unreachable("user change-password", "the connection closed before the result arrived")
-
-
-class GuardedConsoles(MemoryConsoles):
-    """Logins pass the failed-login guard, and the answer to a change can be lost."""
-
-    loses_answers = False
-
-    @contextmanager
-    def open(self, host, cluster_id, config=""):
-        consoles = self
-
-        class Console(MemoryConsole):
-            @contextmanager
-            def login(self, login, role, factor=None):
-                gate = consoles.gate(Replica(name=host, cluster_id=cluster_id), login, 60)
-                with gate, super().login(login, role, factor) as session:
-                    pass
-                yield LosingSession(consoles.cluster, login.user) if consoles.loses_answers else session
-
-        yield Console(self.cluster, cluster_id, host)
-
-
-class Vault(world.World):
-    """A cluster whose passwords are all in one kind of store."""
-
-    def __init__(self, folder: Path, kind: str) -> None:
-        super().__init__(keys=())
-        self.folder = folder
-        self.kind = kind
-        self.stored = MemorySecrets()
-        self.aws.client = lambda *_: self.stored
-        self.consoles = GuardedConsoles(self.consoles.cluster)
-        self.hsms = self.consoles.cluster
-        passwords = {user: self.source(user) for user in ("admin", "crypto_user")}
-        self.context = replace(world.lab_context(), passwords=passwords)
-        self.consoles.gate = self.connect().breaker.gate
-        for user in passwords:
-            self.storage(user).put(Secret(ADMIN_PASSWORD))
-
-    def source(self, name: str) -> Source:
-        where = {"file": (str(self.folder / name),), "keyring": ("hsm", name)}.get(self.kind, (f"/hsm/{name}",))
-        return Source(SourceKind(self.kind), where)
-
-    def sink(self, name: str) -> str:
-        return f"{self.kind}:{'/'.join(self.source(name).where)}"
-
-    def connect(self):
-        return self.hsmctl(self.context, folder=self.folder)
-
-    def storage(self, user: str, name: str = ""):
-        return self.connect().use(Passwords).storage(self.sink(name or user), user)
-
-    def run(self, line: str, code: int = 0) -> Ran:
-        ran = hsmctl(self, *line.split(), context=self.context, folder=self.folder)
-        assert ran.code == code, ran.out + ran.err
-        return ran
-
-    def change(self, user: str, options: str = "", code: int = 0) -> Ran:
-        return self.run(f"user change-password {user} --cluster {world.CLUSTER} {options}", code)
-
-    @property
-    def operation(self):
-        return self.connect().operations.all()[-1]
-
-    def resume(self, code: int = 0) -> Ran:
-        return self.run(f"operation resume {self.operation.operation_id}", code)
-
-    def password(self, user: str) -> Secret:
-        (password,) = {users[user].password for users in self.hsms.users.values()}
-        return Secret(password)
-
-    def copy(self, user: str):
-        return self.storage(user).copy(self.operation.plan.steps[0].inputs["copy_suffix"])
-
-    def add_cluster(self, **changes) -> None:
-        self.plane.held[OTHER] = replace(self.plane.held[world.CLUSTER], cluster_id=OTHER, hsms=(), **changes)
-
-    def forget_journal_after(self, kind: str, number: int) -> None:
-        """Leave the journal as a process does that is killed after this record."""
-        records = self.journal.written
-        last = max(at for at, record in enumerate(records) if (record["kind"], record.get("number")) == (kind, number))
-        del records[last + 1 :]
 
 
 @pytest.fixture(autouse=True)

@@ -1,0 +1,275 @@
+"""Each condition of setting a password, and of replacing a stored one, alone."""
+
+from dataclasses import replace
+
+import pytest
+from support.access.vault import Vault
+from support.host.memory_clients import ADMIN_PASSWORD
+from support.world import CLUSTER, HSMS
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.password_change import PasswordChanges, TypedInputs
+from hsmctl.access.user import UserAccounts
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.host.approval import AdminAccess
+from hsmctl.password.rotation import FINGERPRINT, KEPT_IN, PasswordRotation, fingerprint
+
+USER = "crypto_user"
+OLD = Secret(ADMIN_PASSWORD)
+NEW = Secret("The-new-one-1")
+NO_PASSWORD = '{"username": "crypto_user"}'
+
+
+@pytest.fixture
+def vault(tmp_path):
+    return Vault(tmp_path, "ssm")
+
+
+def change_user(vault, name, **state):
+    for users in vault.hsms.users.values():
+        users[name] = replace(users[name], **state)
+
+
+def plan_change(vault, name, sink=""):
+    accounts = vault.connect().use(UserAccounts)
+    return accounts.plan_password(vault.plane.held[CLUSTER], AdminAccess(cluster_id=CLUSTER), name, sink)
+
+
+def copies(vault):
+    return [name for name in vault.stored.parameters if "replaced" in name]
+
+
+def planned(vault, verb):
+    return " ".join(vault.run(f"user {verb} {USER} --cluster {CLUSTER} --dry-run").out.split())
+
+
+def store_only_for_keys(vault):
+    """The context gets the user's password from a command, which only work on keys uses."""
+    command = Source(SourceKind.COMMAND, ("echo", ADMIN_PASSWORD))
+    vault.context = replace(vault.context, password=command, passwords={"admin": vault.source("admin")})
+
+
+def test_a_typed_password_needs_no_confirmation_whoever_shares_the_stored_one(vault):
+    store_only_for_keys(vault)
+    vault.add_cluster()
+    change_user(vault, USER, failures=5)
+    assert "may be that of" not in planned(vault, "unlock")
+
+
+def test_a_user_that_is_created_again_with_a_shared_password_needs_a_confirmation(vault):
+    store_only_for_keys(vault)
+    vault.add_cluster()
+    del vault.hsms.users[HSMS[1]][USER]
+    assert "may be that of" in planned(vault, "repair")
+
+
+def test_a_user_without_a_stored_password_is_repaired_without_a_confirmation(vault):
+    del vault.context.passwords[USER]
+    del vault.hsms.users[HSMS[1]][USER]
+    assert "would be refused" not in planned(vault, "repair")
+
+
+def test_a_shared_password_that_may_be_another_clusters_needs_a_confirmation(vault):
+    vault.add_cluster()
+    change_user(vault, USER, failures=5)
+    assert "may be that of" in planned(vault, "unlock")
+
+
+def test_a_shared_password_that_hsmctl_has_set_on_this_cluster_needs_no_confirmation(vault):
+    vault.change(USER, f"--sink {vault.sink('own')}")
+    vault.storage(USER).replace(vault.password(USER))
+    vault.add_cluster()
+    change_user(vault, USER, failures=5)
+    assert "may be that of" not in planned(vault, "unlock")
+
+
+@pytest.mark.parametrize(
+    ("name", "state", "sink", "must_differ"),
+    [
+        pytest.param(USER, {}, "", True, id="a healthy user"),
+        pytest.param(USER, {"failures": 5}, "", False, id="a locked user cannot log in to test it"),
+        pytest.param(USER, {"mfa": True}, "", False, id="nor can a user with MFA"),
+        pytest.param("admin", {"mfa": True}, "", True, id="the admin's own password needs no login"),
+        pytest.param(USER, {}, "ssm:/hsm/next", False, id="it is not typed"),
+    ],
+)
+def test_a_typed_password_is_compared_with_the_current_one_where_that_is_possible(
+    vault, name, state, sink, must_differ
+):
+    del vault.context.passwords[name]
+    change_user(vault, name, **state)
+    steps = plan_change(vault, name, sink).steps
+    assert any(TypedInputs.of(step.inputs).must_differ for step in steps) is must_differ
+
+
+def test_a_pending_password_of_another_user_does_not_keep_the_admin_from_changing_it(vault):
+    vault.change(USER)
+    vault.forget_journal_after("step-done", 3)
+    vault.storage(USER).pending().put(vault.password(USER))
+    vault.storage(USER).replace(OLD)
+    assert plan_change(vault, USER).unmet == ()
+
+
+def test_an_unusable_value_that_a_clone_may_need_is_not_replaced(vault):
+    vault.plane.held[CLUSTER] = replace(vault.plane.held[CLUSTER], source_backup_id="backup-1")
+    vault.stored.parameters[f"/hsm/{USER}"] = NO_PASSWORD
+    vault.change(USER, code=ExitCode.USAGE)
+    assert vault.stored.parameters[f"/hsm/{USER}"] == NO_PASSWORD
+
+
+def finish(steps):
+    """Run a step to its end, and return its result."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return end.value
+
+
+def promote(vault, step, earlier_results):
+    """Resume the step that puts the pending password in place, and return its results."""
+    runner = vault.connect().use(PasswordChanges).runners()[AccessAction.PROMOTE_PASSWORD]
+    return finish(runner.retry(step, earlier_results))
+
+
+@pytest.fixture
+def promotion(vault):
+    """The step that puts a pending password in place."""
+    (step,) = (step for step in plan_change(vault, USER).steps if step.action == AccessAction.PROMOTE_PASSWORD)
+    vault.storage(USER).pending().put(NEW)
+    return step
+
+
+def test_a_promotion_copies_an_old_password_that_no_step_has_copied(vault, promotion):
+    promote(vault, promotion, {})
+    assert len(copies(vault)) == 1
+
+
+def test_a_promotion_does_not_copy_the_old_password_twice(vault, promotion):
+    promote(vault, promotion, {KEPT_IN: "a copy"})
+    assert copies(vault) == []
+
+
+def test_a_repeated_promotion_does_not_keep_the_new_password_as_the_old_one(vault, promotion):
+    vault.storage(USER).replace(NEW)
+    promote(vault, promotion, {})
+    assert copies(vault) == []
+
+
+def test_a_promotion_does_not_replace_an_unusable_value_that_a_clone_may_need(vault, promotion):
+    vault.plane.held[CLUSTER] = replace(vault.plane.held[CLUSTER], source_backup_id="backup-1")
+    vault.stored.parameters[f"/hsm/{USER}"] = NO_PASSWORD
+    with pytest.raises(UsageError):
+        promote(vault, promotion, {})
+
+
+def test_a_promotion_waits_for_a_pending_password_that_the_store_shows_late(vault, promotion):
+    vault.storage(USER).pending().discard()
+    vault.clock.sleep = lambda _: vault.storage(USER).pending().put(NEW)
+    promote(vault, promotion, {FINGERPRINT: fingerprint(NEW), KEPT_IN: "a copy"})
+    assert vault.storage(USER).read() == NEW
+
+
+@pytest.fixture
+def rotation(vault):
+    return vault.connect().use(PasswordRotation)
+
+
+def refuse_change(vault):
+    """A change copies the user's password, and is then refused. Return the suffix of the copy."""
+    vault.storage("admin").replace(Secret("not the admin's"))
+    vault.change(USER, code=ExitCode.DENIED)
+    return vault.operation.plan.steps[0].inputs["copy_suffix"]
+
+
+def suffix_of_next_copy(vault, name=USER):
+    return vault.connect().use(PasswordRotation).copy_suffix(vault.storage(name))
+
+
+def change_journaled_steps(vault, change):
+    started = next(record for record in vault.journal.written if "plan" in record)
+    started["plan"] = replace(started["plan"], steps=change(started["plan"].steps))
+
+
+def test_the_copy_of_a_refused_change_is_used_again(vault):
+    assert refuse_change(vault) == suffix_of_next_copy(vault)
+
+
+def test_the_copy_of_a_finished_change_is_not_used_again(vault):
+    vault.change(USER)
+    vault.storage(USER).replace(OLD)
+    assert suffix_of_next_copy(vault) != vault.operation.plan.steps[0].inputs["copy_suffix"]
+
+
+def test_the_copy_of_another_password_is_not_used_again(vault):
+    suffix = refuse_change(vault)
+    vault.storage(USER).replace(NEW)
+    assert suffix_of_next_copy(vault) != suffix
+
+
+def test_a_copy_that_was_deleted_with_its_password_is_not_used_again(vault):
+    suffix = refuse_change(vault)
+    del vault.stored.parameters[f"/hsm/{USER}{suffix}"]
+    del vault.stored.parameters[f"/hsm/{USER}"]
+    assert suffix_of_next_copy(vault) != suffix
+
+
+def test_a_refused_change_of_another_place_does_not_name_the_copy(vault):
+    suffix = refuse_change(vault)
+    vault.storage("admin").copy(suffix).put(vault.storage("admin").read())
+    assert suffix_of_next_copy(vault, "admin") != suffix
+
+
+def test_a_refused_change_of_an_earlier_version_has_no_copy_to_use_again(vault):
+    refuse_change(vault)
+    change_journaled_steps(
+        vault, lambda steps: tuple(replace(step, inputs={**step.inputs, "copy_suffix": ""}) for step in steps)
+    )
+    assert "replaced" in suffix_of_next_copy(vault)
+
+
+def test_a_refused_change_that_has_recorded_no_copy_has_none_to_use_again(vault):
+    suffix = refuse_change(vault)
+    next(record for record in vault.journal.written if record["kind"] == "step-done")["found"] = {}
+    assert suffix_of_next_copy(vault) != suffix
+
+
+def test_a_refused_change_that_iam_allowed_no_copy_does_not_block_the_next_one(vault):
+    vault.stored.denies_copies = True
+    refuse_change(vault)
+    assert plan_change(vault, USER).unmet == ()
+
+
+def test_a_finished_change_leaves_no_unfinished_one(vault):
+    vault.change(USER)
+    assert vault.connect().use(PasswordRotation).setting_of_pending(vault.storage(USER)) is None
+
+
+def test_an_empty_place_is_not_copied(vault, rotation):
+    storage = vault.storage(USER, "empty")
+    storage.copy(".replaced-1").put(OLD)
+    assert finish(rotation.keep(storage, ".replaced-1")).read() == OLD
+
+
+def test_copying_a_password_can_be_repeated(vault, rotation):
+    finish(rotation.keep(vault.storage(USER), ".replaced-1"))
+    assert finish(rotation.keep(vault.storage(USER), ".replaced-1")).read() == OLD
+
+
+def test_a_stale_pending_password_is_copied_only_if_old_passwords_are_kept(vault, rotation):
+    vault.storage(USER).pending().put(NEW)
+    finish(rotation.stage(vault.storage(USER), keep_stale=False))
+    assert copies(vault) == []
+
+
+def test_a_pending_password_that_was_never_set_is_not_copied(vault):
+    refuse_change(vault)
+    finish(vault.connect().use(PasswordRotation).stage(vault.storage(USER), keep_stale=True))
+    assert len(copies(vault)) == 1
+
+
+def test_a_pending_password_that_is_in_place_too_is_no_unfinished_change(vault):
+    vault.change(USER)
+    vault.storage(USER).pending().put(vault.password(USER))
+    assert vault.connect().use(PasswordRotation).setting_of_pending(vault.storage(USER)) is None
