@@ -57,7 +57,7 @@ ANCHORS = "anchors-everywhere"
 LASTING = "certificates-last"
 HOSTS = "hosts-over-mtls"
 ADMIN = "admin-usable"
-_INTERLOCKS = (KMS, ANCHORS, LASTING, HOSTS, ADMIN)
+_ENFORCEMENT_CHECKS = (KMS, ANCHORS, LASTING, HOSTS, ADMIN)
 _REQUIREMENTS: Mapping[str, str] = {
     KMS: "no KMS key store uses the cluster",
     ANCHORS: "every HSM has the trust anchors",
@@ -88,7 +88,7 @@ class AnchorInputs(Inputs):
 
     certificate: str | None = None
     path: str | None = None
-    """Its file, which earlier versions stored instead."""
+    """The certificate's file, which earlier versions stored instead of the certificate."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -116,32 +116,36 @@ class InterlockInputs(Inputs):
 
 
 class MutualTls(AdminPlans):
-    """Trust anchors and enforcement."""
+    """Plans and runs the changes of trust anchors and enforcement.
+
+    A trust anchor is the certificate of a CA whose client certificates the HSMs accept. `access` says which admin
+    makes a change, through which client host.
+    """
 
     noun = "mtls"
 
     def playbook(self) -> Playbook:
-        """How the steps of mTLS plans are run."""
+        """Return how the steps of mTLS plans are run, and how their preconditions are checked again."""
         as_admin = partial(Runner, secrets=self.use(Admins).secrets)
         runners: dict[str, Runner] = {
             AccessAction.REGISTER_ANCHOR: as_admin(
-                self._register, self._registered, uses=_with_anchor_file(admin_uses)
+                self._register, self._find_registered, uses=_with_anchor_file(admin_uses)
             ),
-            AccessAction.DEREGISTER_ANCHOR: as_admin(self._deregister, self._deregistered, uses=admin_uses),
+            AccessAction.DEREGISTER_ANCHOR: as_admin(self._deregister, self._find_deregistered, uses=admin_uses),
             AccessAction.CHECK_ANCHOR: Runner(self._check, uses=_with_anchor_file(host_uses)),
             AccessAction.SET_ENFORCEMENT: as_admin(self._enforce, lambda _, __: None, uses=admin_uses),
         }
-        return Playbook(runners, {**self._preconditions.readers, **self._interlocks}, self._looking)
+        return Playbook(runners, {**self._preconditions.readers, **self._enforcement_readers}, self._rechecking)
 
     @property
-    def _interlocks(self) -> Mapping[str, Reader]:
-        return dict.fromkeys(_INTERLOCKS, self._look_again)
+    def _enforcement_readers(self) -> Mapping[str, Reader]:
+        return dict.fromkeys(_ENFORCEMENT_CHECKS, self._recheck)
 
     @contextmanager
-    def _looking(self) -> Iterator[Mapping[str, Reader]]:
-        """The readers that check all preconditions again at the same time."""
+    def _rechecking(self) -> Iterator[Mapping[str, Reader]]:
+        """Provide the readers for one round of checking every precondition again."""
         with self._preconditions.looking() as readers:
-            yield {**readers, **self._interlocks}
+            yield {**readers, **self._enforcement_readers}
 
     def state(self, cluster: Cluster, host: str | None = None) -> MtlsState:
         """Read the trust anchors with coverage and expiry, and check the certificate of each client host; no login."""
@@ -233,7 +237,9 @@ class MutualTls(AdminPlans):
     def plan_enforce(
         self, cluster: Cluster, access: AdminAccess, level: MtlsEnforcement, sources: Precondition
     ) -> Plan:
-        """Plan to set the enforcement level. `sources` is the precondition about unregistered sources.
+        """Plan to require client certificates, or to stop requiring them.
+
+        `sources` is the precondition that the security group admits no source besides the registered client hosts.
 
         Raises:
             UsageError: the admin is not the user `admin`.
@@ -250,19 +256,19 @@ class MutualTls(AdminPlans):
             return self._plan(cluster, access, title, (step,), _EFFECTS)
         step = access.step(AccessAction.SET_ENFORCEMENT, "require a client certificate", Effect.DESTROY, inputs)
         step = replace(step, undone_by="mtls release")
-        interlocks = [self._interlock(key, cluster, access) for key in _INTERLOCKS]
+        enforcement_checks = [self._enforcement_check(key, cluster, access) for key in _ENFORCEMENT_CHECKS]
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, title, (step,), _EFFECTS, warnings)
         host_checks: tuple[Precondition, ...] = ()
         if anchors := tuple(anchor.certificate for anchor in self._anchors(cluster, access.host)):
             host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
-        return replace(plan, preconditions=(*plan.preconditions, *interlocks, *host_checks, sources))
+        return replace(plan, preconditions=(*plan.preconditions, *enforcement_checks, *host_checks, sources))
 
-    def _interlock(self, key: str, cluster: Cluster, access: AdminAccess) -> Precondition:
+    def _enforcement_check(self, key: str, cluster: Cluster, access: AdminAccess) -> Precondition:
         inputs = InterlockInputs(cluster_id=cluster.cluster_id, host=access.host).stored()
-        return self._look_again(Precondition(what=_REQUIREMENTS[key], holds=False, key=key, inputs=inputs), {})
+        return self._recheck(Precondition(what=_REQUIREMENTS[key], holds=False, key=key, inputs=inputs), {})
 
-    def _look_again(self, precondition: Precondition, _: StepResults) -> Precondition:
+    def _recheck(self, precondition: Precondition, _: StepResults) -> Precondition:
         """Check a precondition again. If it cannot be checked, it is not met."""
         inputs = InterlockInputs.of(precondition.inputs)
         cluster = self.account.cluster(inputs.cluster_id)
@@ -275,7 +281,7 @@ class MutualTls(AdminPlans):
         return replace(precondition, holds=not why, problem=problem, why=why, fix=_FIXES[precondition.key])
 
     def _why_not_met(self, key: str, cluster: Cluster, host: str) -> str:
-        """Why a precondition is not met; empty if it is met."""
+        """Return why the precondition `key` is not met, as seen through `host`; empty if it is met."""
         if key == KMS:
             return ", ".join(
                 store.name for store in self.connection.key_stores.all() if store.cluster_id == cluster.cluster_id
@@ -291,17 +297,17 @@ class MutualTls(AdminPlans):
         return too_few_hosts(self._certificate_problems(cluster.cluster_id, anchors))
 
     def _expiring_anchors(self, anchors: Sequence[Anchor]) -> str:
-        """The trust anchors that expire too soon, in words."""
+        """Name the trust anchors that expire too soon, or whose expiry cannot be read."""
         valid_until = self.clock.now() + LEAST_LIFE
         expiring = []
         for anchor in anchors:
-            ends = self._expiry(anchor.certificate)
-            if not ends or ends < valid_until:
-                expiring.append(f"{anchor.reference} expires {date_or_unknown(ends)}")
+            expiry = self._expiry(anchor.certificate)
+            if not expiry or expiry < valid_until:
+                expiring.append(f"{anchor.reference} expires {date_or_unknown(expiry)}")
         return ", ".join(expiring)
 
     def _certificate_problems(self, cluster_id: str, anchors: Sequence[Anchor]) -> Mapping[str, str]:
-        """For each client host, why it presents no valid certificate; empty if it does."""
+        """Return for each client host why it presents no valid certificate; empty if it does."""
         hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
         return {host: self._certificate_problem(host, cluster_id, anchors) for host in hosts}
 
@@ -335,7 +341,8 @@ class MutualTls(AdminPlans):
         yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
         return {}
 
-    def _registered(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_registered(self, step: Step, _: StepResults) -> StepResults | None:
+        """Tell a resumed operation whether every HSM has the trust anchor: empty results if so, else None."""
         anchor = self._anchor(step)
         if anchor and anchor.coverage == FULL:
             return {}
@@ -364,11 +371,12 @@ class MutualTls(AdminPlans):
             step, QuorumTopic.CLUSTER, lambda session, approval: session.deregister_anchor(reference, approval)
         )
         with suppress(HsmctlError):  # the anchor is gone, even if the host no longer connects
-            self._noted_anchors(step)
+            self._read_and_note_anchors(step)
         return {}
 
-    def _deregistered(self, step: Step, _: StepResults) -> StepResults | None:
-        references = [anchor.reference for anchor in self._noted_anchors(step)]
+    def _find_deregistered(self, step: Step, _: StepResults) -> StepResults | None:
+        """Tell a resumed operation whether the trust anchor is gone: empty results if so, else None."""
+        references = [anchor.reference for anchor in self._read_and_note_anchors(step)]
         if ReferenceInputs.of(step.inputs).reference in references:
             return None
         return {}
@@ -391,9 +399,9 @@ class MutualTls(AdminPlans):
 
     def _anchor(self, step: Step) -> Anchor | None:
         pem = self._certificate(step).strip()
-        return next((anchor for anchor in self._noted_anchors(step) if anchor.certificate.strip() == pem), None)
+        return next((anchor for anchor in self._read_and_note_anchors(step) if anchor.certificate.strip() == pem), None)
 
-    def _noted_anchors(self, step: Step) -> tuple[Anchor, ...]:
+    def _read_and_note_anchors(self, step: Step) -> tuple[Anchor, ...]:
         """Read the trust anchors of a step's cluster, and tell `status` about them."""
         with self._open_console(step) as console:
             anchors = console.anchors()
@@ -408,6 +416,8 @@ def _certificates() -> ClientCertificates:
 
 
 def _with_anchor_file(uses: Callable[[Step, StepResults], Uses]) -> Callable[[Step, StepResults], Uses]:
+    """Add the trust anchor's file to what a step needs, for steps that earlier versions planned."""
+
     def with_file(step: Step, results: StepResults) -> Uses:
         step_uses = uses(step, results)
         return replace(step_uses, files=(*step_uses.files, AnchorInputs.of(step.inputs).path or ""))

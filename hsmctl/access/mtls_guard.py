@@ -1,7 +1,10 @@
 """The guard of mutual TLS: would each client host still connect after a change?
 
 It is asked before mTLS is enforced, a trust anchor is removed or a certificate is configured, and before a host joins
-a cluster or a backup is restored. A host that would be cut off refuses the change, and one in doubt is named.
+a cluster or a backup is restored. The change is refused if a host would be cut off. A host in doubt is only named.
+
+A *policy* is a cluster's trust anchors and whether it enforces mTLS. A `HostTrust` says whether those anchors accept a
+host's certificates, and a `ClientState` is what was read from the host.
 """
 
 from __future__ import annotations
@@ -26,14 +29,15 @@ ALLOW_UNREACHABLE = "--allow-unreachable"
 
 
 class MtlsGuard(Service):
-    """Makes the preconditions. Each method returns none if no host is cut off or in doubt."""
+    """Checks client hosts against a policy. A check returns no precondition if no host is cut off or in doubt."""
 
     def check_policy(
         self, cluster: Cluster, afterwards: MtlsPolicy, before: MtlsPolicy | None = None
     ) -> tuple[Precondition, ...]:
-        """Check every registered host against a new policy; one that the policy `before` rejects too loses nothing.
+        """Check every registered host against the policy that the cluster will have `afterwards`.
 
-        A host that fails to answer refuses the change. One that hsmctl can never log in to is only named.
+        A certificate that the policy `before` rejects too does not count, because the change does not break it. The
+        change is refused if a host fails to answer. A host for which hsmctl has no login is only named.
         """
         policies = self.use(MtlsPolicies)
 
@@ -91,9 +95,11 @@ class MtlsGuard(Service):
     def _check_unconnected(
         self, cluster: Cluster, state: ClientState, derived: MtlsPolicy | None, new_path: str
     ) -> tuple[Precondition, ...]:
-        """Check a host of a cluster that no host connects to. The change may be the only way to connect again.
+        """Check a host of a cluster whose policy cannot be read, because no host connects to it.
 
-        So only a new certificate's own fault refuses it, and a rejection by the `derived` policy is a doubt.
+        The change may be the only way to connect again. So it is refused only if the certificate at `new_path` is
+        faulty in itself, for example expired. `derived` is the policy according to the journal, which may be outdated,
+        so a host that it rejects is only in doubt.
         """
         policies = self.use(MtlsPolicies)
         doubt = ""
@@ -124,7 +130,10 @@ class MtlsGuard(Service):
         return tuple(replace(check, fix=fix) for check in _preconditions(trusts, policy))
 
     def add_restore_warnings(self, plan: Plan, backup_id: str) -> Plan:
-        """Name the original's hosts that a restored cluster would reject. Its plan sets up no host, so none refuses."""
+        """Add a warning for the hosts of the original cluster that a cluster from this backup would reject.
+
+        The plan of a restore changes no host, so it is not refused.
+        """
         backup = self.use(Clusters).backup(backup_id)
         checks = self.check_restore(backup, self._read_hosts(backup.source_cluster or backup.cluster_id))
         warnings = [f"{check.problem}: {check.why}" for check in checks if not check.holds]
@@ -141,14 +150,18 @@ class MtlsGuard(Service):
 
 
 def waivable(check: Precondition) -> Precondition:
-    """Return the check for a command that has the option --allow-unreachable."""
+    """Let the option --allow-unreachable waive a failed check, for a command that has this option."""
     if check.holds:
         return check
     return replace(check, waiver=ALLOW_UNREACHABLE, fix=check.fix + ", or " + waive(ALLOW_UNREACHABLE, "add"))
 
 
 def _preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
-    """Return a failed precondition for the hosts that would be cut off, and a partial one for those in doubt."""
+    """Return a failed precondition for the hosts that would be cut off, and a partial one for those in doubt.
+
+    `policy` is None if it is unknown. Unless it says whether mTLS is enforced, a rejected certificate cuts its host
+    off, and a host without a certificate is in doubt.
+    """
     is_enforced = policy.is_enforced if policy else None
     cut_off = []
     doubts = {}

@@ -1,5 +1,7 @@
 """What a cluster asks of its clients for mutual TLS, and whether a client host can offer it.
 
+That is the cluster's *policy*: its trust anchors, and whether it enforces mTLS.
+
 The policy is read through a host that connects. If none does, as for a cluster that has yet to be restored, it is
 derived from the original cluster and from the changes in the journal.
 """
@@ -38,7 +40,10 @@ class MtlsPolicies(Service):
     """Reads the policies of clusters and the certificates of client hosts. It changes nothing."""
 
     def current(self, cluster: Cluster) -> MtlsPolicy | None:
-        """Return the policy of a cluster without a login, so perhaps without its enforcement; None if it is unknown."""
+        """Return the policy of a cluster; None if it is unknown.
+
+        This needs no login, so the policy may not say whether mTLS is enforced. `with_enforcement` adds that.
+        """
         if cluster.hsm_type == _TYPE_WITHOUT_MTLS:
             return MtlsPolicy(anchors=(), is_enforced=False)
         if policy := self.account.once(("trust anchors", cluster.cluster_id), partial(self._read, cluster)):
@@ -55,7 +60,7 @@ class MtlsPolicies(Service):
         return replace(policy, is_enforced=self.is_enforced(cluster))
 
     def is_enforced(self, cluster: Cluster) -> bool | None:
-        """Read the enforcement as the audit does, with the stored password of a crypto user; None if that fails."""
+        """Read whether mTLS is enforced, with the stored password of a crypto user; None if that fails."""
         read = partial(self.use(EvidenceChecks).policies, cluster, may_prompt=False)
         level = self.account.once(("mTLS enforcement", cluster.cluster_id), read).enforcement
         if level not in tuple(MtlsEnforcement):
@@ -110,7 +115,7 @@ class MtlsPolicies(Service):
         return HostTrust(host=state.host, problems=problems, unread=unread)
 
     def _read(self, cluster: Cluster) -> MtlsPolicy | None:
-        """Read the trust anchors through any host. If that has no certificate, mTLS is not enforced."""
+        """Read the trust anchors through any host. If it connects without a certificate, mTLS is not enforced."""
         if not cluster.active_hsms:
             return None
         try:
@@ -157,7 +162,7 @@ def certificate_paths(state: ClientState, cluster_id: str) -> dict[str, str]:
 
 
 def _after(policy: MtlsPolicy | None, changes: Sequence[_Change]) -> MtlsPolicy | None:
-    """Return the policy after these changes; None if neither says which trust anchors there are."""
+    """Apply changes to a policy. Return None if the policy is unknown and the changes leave no trust anchor."""
     anchors = [anchor.strip() for anchor in policy.anchors] if policy else []
     is_enforced = policy.is_enforced if policy else None
     for change in changes:
@@ -173,7 +178,10 @@ def _after(policy: MtlsPolicy | None, changes: Sequence[_Change]) -> MtlsPolicy 
 
 
 def _before(today: MtlsPolicy, later_changes: Sequence[_Change], earlier_changes: Sequence[_Change]) -> MtlsPolicy:
-    """Return the policy before the later changes. The earlier ones count where a later one only repeated them."""
+    """Return the policy of a backup's time, by undoing in `today`'s policy the changes that came later.
+
+    A later change may only have repeated one of the `earlier_changes`, so those are then applied again.
+    """
     undoing_changes = []
     for change in reversed(later_changes):
         if change.action == AccessAction.REGISTER_ANCHOR:

@@ -1,4 +1,15 @@
-"""The steps that change a user's password, and what they do to the place where it is stored."""
+"""The steps that change a user's password, and what they do to the place where it is stored.
+
+A *place* is where a password is stored, written as for --sink, such as `file:/media/a/admin`. Steps store it as their
+`sink`. The *context* is the operator's configuration, which names a place for each user. Changes are of two kinds:
+
+- A rotation replaces the password in the context's place. It copies the old password, saves a new one as *pending*
+  beside the place, sets that on the HSMs, and only then *promotes* it into the place.
+- Any other change sets a password that is given: one in a place that the operator names, or a typed one.
+
+`access` says which admin makes the change, through which client host. The connection's `breaker` remembers refused
+passwords, so that none is tried twice.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +77,7 @@ class TypedInputs(Inputs):
     """Whether a typed password may be the current one."""
 
     must_differ: str | None = None
-    """Set if it may not; that of an unlock or a repair may."""
+    """Set if the typed password must not be the current one. An unlock or a repair may set the current one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +95,11 @@ class PasswordChanges(Service):
     def plan(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], sink: str
     ) -> PasswordPlan:
-        """Return the steps that set the password, with what comes before and after them."""
+        """Plan a rotation, or the setting of a given password.
+
+        `setting_steps` set the password on the HSMs; this adds the steps before and after them. `sink` is the place
+        that the operator named, or empty for the context's place.
+        """
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
         is_contexts_storage = not sink and place not in ("", FROM_CONTEXT)
@@ -95,12 +110,13 @@ class PasswordChanges(Service):
     def add_stored_password_check(self, plan: Plan, cluster: Cluster, name: str) -> Plan:
         """Require a confirmation if the plan may give a user another password than its applications have.
 
-        That is so if the place is empty, or its password may be another cluster's or was refused. One that may only be
-        outdated gets a warning.
+        This is for plans that set the stored password of the user `name` again, such as an unlock. They need the
+        confirmation if the place is empty, or if its password was refused or may be another cluster's. A password that
+        may only be outdated gets a warning.
 
         Raises:
-            Conflict: hsmctl has replaced it with another one.
-            Denied: the place of that other one may not be read.
+            Conflict: hsmctl has since set a newer password, and stored that elsewhere.
+            Denied: the place of the newer password may not be read.
         """
         passwords = self.use(Passwords)
         places = self.use(PasswordPlaces)
@@ -117,10 +133,12 @@ class PasswordChanges(Service):
             command = places.own_place_command(cluster, name, stored.moved_to or PASSWORD_SOURCE)
             fix = Fix(says="name the place that has the current one", command=command)
             return self._with_confirmation(plan, cluster, name, risk, fix)
-        login = Login(name, self._saved_password(FROM_CONTEXT, name, cluster) or password)  # this one knows its source
+        login = Login(
+            name, self._saved_password(FROM_CONTEXT, name, cluster) or password
+        )  # the breaker needs its source
         was_refused = self.connection.state.logins.has_refused(self.connection.breaker, cluster.cluster_id, login)
         change = stored.change
-        was_left = change and (
+        was_superseded = change and (
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
         )
         try:
@@ -128,7 +146,7 @@ class PasswordChanges(Service):
         except Denied as error:
             what = f"cannot check that the context has the current password of {name}"
             raise Denied(what, str(error), error.hint) from error
-        may_be_old = was_left and newer_password != password
+        may_be_old = was_superseded and newer_password != password
         if may_be_old and (newer_password is not None or was_refused):
             raise Conflict(f"the context has an old password of {name}", stored.history, str(stored.fix))
         if was_refused:
@@ -165,8 +183,8 @@ class PasswordChanges(Service):
             AccessAction.CHECK_PASSWORD: Runner(
                 self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets
             ),
-            AccessAction.KEEP_PASSWORD: Runner(self._keep, uses=setting_uses),
-            AccessAction.STAGE_PASSWORD: Runner(self._stage, uses=setting_uses),
+            AccessAction.KEEP_PASSWORD: Runner(self._copy_old_password, uses=setting_uses),
+            AccessAction.STAGE_PASSWORD: Runner(self._save_pending_password, uses=setting_uses),
             # Only a login shows whether the new password is set; setting it again is harmless.
             AccessAction.CHANGE_PASSWORD: Runner(
                 self._change, _repeat, retry=self._change_again, uses=setting_uses, secrets=self.secrets
@@ -177,7 +195,7 @@ class PasswordChanges(Service):
         }
 
     def secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        """Yield what a step may prompt for in which an admin sets a password."""
+        """Yield the prompts of a step that sets a password: the admin's login, and a new password that is typed."""
         user = RoleInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         passwords = self.use(Passwords)
@@ -194,7 +212,7 @@ class PasswordChanges(Service):
         """Return the password that a step sets; a generated one is saved first."""
         user = RoleInputs.of(step.inputs)
         if FINGERPRINT in earlier_results:
-            return (yield from self._staged(step, earlier_results))
+            return (yield from self._pending_password(step, earlier_results))
         # In the plans of earlier versions, the step that sets a pending password also saves it.
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         return (yield from self.use(Passwords).provided(user.sink, user.name, cluster_id, pending=bool(user.rotate)))
@@ -202,7 +220,7 @@ class PasswordChanges(Service):
     def _plan_rotation(
         self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting_steps: tuple[Step, ...], place: str
     ) -> PasswordPlan:
-        """Replace the password in a place, which keeps the old one until the HSMs have the new one."""
+        """Plan to replace the password in a place. The place keeps the old one until the HSMs have the new one."""
         rotation = self.use(PasswordRotation)
         places = self.use(PasswordPlaces)
         storage = self.use(Passwords).storage(place, user.name)
@@ -232,10 +250,10 @@ class PasswordChanges(Service):
         says = f"replace the old password in {storage.says}"
         steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
         preconditions = []
-        setting = rotation.setting_of_pending(storage)
-        if setting and setting.state is StepState.DONE and _is_own_password(access, user.name):
+        unfinished_step = rotation.setting_of_pending(storage)
+        if unfinished_step and unfinished_step.state is StepState.DONE and _is_own_password(access, user.name):
             preconditions.append(_unfinished_rotation(user.name, storage))
-        elif setting:
+        elif unfinished_step:
             warnings.append(
                 f"an unfinished change may have set the password in {pending.says}; if it has, and {user.name} must"
                 f" log in before this change is done, first copy that password to {storage.says}"
@@ -251,7 +269,10 @@ class PasswordChanges(Service):
     def _plan_given(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], place: str
     ) -> PasswordPlan:
-        """Set the password in a place, a new one if that is empty, or a typed one; nothing stored is replaced."""
+        """Plan to set the password that is in `place`; nothing stored is replaced.
+
+        If nothing is stored there, a new password is generated and saved. Without a place, the password is typed.
+        """
         passwords = self.use(Passwords)
         role = RoleInputs.of(setting_steps[0].inputs).role
         warnings = []
@@ -282,6 +303,7 @@ class PasswordChanges(Service):
         return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
     def _old_password(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:
+        """Return the journal's note of where the old password stays, for those who restore an earlier backup."""
         old_source = source_text(self.use(PasswordPlaces).source(cluster, name))
         return OldPassword(cluster_id=cluster.cluster_id, name=name, old_source=old_source, kept_in=kept_in)
 
@@ -290,9 +312,9 @@ class PasswordChanges(Service):
         passwords = self.use(Passwords)
         if passwords.operations_that_set(place):
             return True
-        return self._is_contexts(cluster, name, passwords.saved(place, name, cluster))
+        return self._is_stored_in_context(cluster, name, passwords.saved(place, name, cluster))
 
-    def _is_contexts(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
+    def _is_stored_in_context(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
         """Return whether the context stores this password for a user."""
         if not is_stored(self.use(PasswordPlaces).source(cluster, name)):
             return False
@@ -303,7 +325,10 @@ class PasswordChanges(Service):
             return False
 
     def _check_differs(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Refuse to set the password that the user has. The change resets the count of failed logins."""
+        """Refuse to set the password that the user already has.
+
+        The test may cost one failed login, which the change then resets.
+        """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
         passwords = self.use(Passwords)
@@ -322,13 +347,16 @@ class PasswordChanges(Service):
         return {}
 
     def _check_typed_differs(self, step: Step, password: Secret) -> Wait[None]:
-        """Refuse a typed password that is known to be the current one. A stored one may be ahead of the HSMs."""
+        """Refuse a typed password that is known to be the current one.
+
+        That the context stores it is not enough, because the operator may have stored it before setting it.
+        """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
         is_current = False
         if _is_own_password(access, user.name):
             is_current = password == self.use(Admins).password(access)
-        elif self._is_contexts(access.cluster_id, user.name, password):
+        elif self._is_stored_in_context(access.cluster_id, user.name, password):
             yield f"testing the login of {user.name}"
             is_current = self._is_accepted(access, Login(user.name, password), user.role)
         if is_current:
@@ -343,6 +371,7 @@ class PasswordChanges(Service):
             self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink).check()
 
     def _is_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
+        """Return whether the HSMs accept this login. A password that they have refused is not tried again."""
         if self.connection.breaker.has_refused(access.cluster_id, login):
             return False
         with self.connection.console.open(access.cluster_id, access.host) as console:
@@ -352,17 +381,17 @@ class PasswordChanges(Service):
             except PinRefused:
                 return False
 
-    def _keep(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _copy_old_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
         storage = self._storage(step)
         suffix = RotationInputs.of(step.inputs).copy_suffix
         copy = yield from self.use(PasswordRotation).keep(storage, suffix)
         return {KEPT_IN: copy.says}
 
-    def _staged(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
+    def _pending_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
         suffix = RotationInputs.of(step.inputs).copy_suffix
         return self.use(PasswordRotation).staged(self._storage(step), earlier_results[FINGERPRINT], suffix)
 
-    def _stage(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+    def _save_pending_password(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         self.use(PasswordRotation).check_not_overtaken(self._storage(step), RotationInputs.of(step.inputs).copy_suffix)
         password = yield from self.use(PasswordRotation).stage(
             self._storage(step), keep_stale=KEPT_IN in earlier_results
@@ -404,6 +433,7 @@ class PasswordChanges(Service):
             raise Denied(f"user {user.name}", why, fix) from error
 
     def _set(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
+        """Set the password on the HSMs. The admin logs in with `log_in_with`, or else with its usual password."""
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
         breaker = self.connection.breaker
@@ -423,10 +453,11 @@ class PasswordChanges(Service):
         return {"user": user.name}
 
     def _promote(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Put the pending password, which the HSMs now have, in the place of the old one."""
         user = RoleInputs.of(step.inputs)
         storage = self._storage(step)
         if FINGERPRINT in earlier_results:
-            password = yield from self._staged(step, earlier_results)
+            password = yield from self._pending_password(step, earlier_results)
         else:
             password = yield from self.use(Passwords).visible(storage.pending(), storage.pending().read)
         results: StepResults = {}
@@ -437,7 +468,7 @@ class PasswordChanges(Service):
             # Earlier versions did not always plan a copy.
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             if has_password(storage) or self.use(PasswordPlaces).needs_copy(cluster, user.name, user.role, user.sink):
-                results = yield from self._keep(step, earlier_results)
+                results = yield from self._copy_old_password(step, earlier_results)
         yield from self.use(PasswordRotation).promote(storage, password)
         return results
 
@@ -468,14 +499,17 @@ def log_out_advice(name: str, role: Role) -> str:
 
 
 def setting_uses(step: Step, earlier_results: StepResults) -> Uses:
-    """Return what a step uses in which an admin sets a password."""
+    """Return the hosts, files and keyring entries that a step needs to set a password."""
     admin = admin_uses(step, earlier_results)
     place = place_uses(step.inputs.get("sink", ""))
     return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
 def _unfinished_rotation(name: str, storage: PasswordStorage) -> Precondition:
-    """Return the failed check that prevents a login with a replaced password, and the loss of the pending one."""
+    """Return the refusal of a rotation while the admin's own password is still pending from an earlier one.
+
+    The admin would log in with its old password, and the rotation would overwrite the only copy of the current one.
+    """
     pending = storage.pending()
     return Precondition(
         what=f"{storage.says} holds the current password of {name}",
@@ -501,4 +535,5 @@ def _repeat(_: Step, __: StepResults) -> None:
 
 
 def _with_copy_suffix(step: Step, plan: Plan) -> Step:
+    """Give a step that an earlier version planned the suffix for a copy of the old password."""
     return replace(step, inputs={"copy_suffix": dated_suffix(plan.made_at), **step.inputs})

@@ -2,6 +2,10 @@
 
 A pending password belongs to the operation that saved it, which knows its fingerprint. Any other is never set: it may
 be an earlier password that has leaked.
+
+`storage` is always the place of the current password: a file, keyring entry, secret or parameter. A copy of a password
+is stored beside it, under the same name with a suffix. A method that returns a `Wait` yields a text for the progress
+line while it waits for the store.
 """
 
 from __future__ import annotations
@@ -27,10 +31,13 @@ _FINGERPRINT_KEY = b"hsmctl pending password"
 
 
 class PasswordRotation(Service):
-    """The moves of a password within its store. Each can be repeated, and ends when the store shows it."""
+    """Copies, saves and replaces passwords. Each step can be repeated, and ends when the store shows its result."""
 
     def copy_suffix(self, storage: PasswordStorage) -> str:
-        """Return the suffix for a copy of the password: that of a copy which a refused change left, else a new one."""
+        """Return the suffix for a copy of the current password.
+
+        If a refused change has already copied this password, its suffix is used again, so that copies do not pile up.
+        """
         for operation in self.connection.operations.all():
             if operation.state is not OperationState.REFUSED or KEPT_IN not in operation.found:
                 continue
@@ -66,14 +73,17 @@ class PasswordRotation(Service):
         return copy
 
     def stage(self, storage: PasswordStorage, *, keep_stale: bool) -> Wait[Secret]:
-        """Save a new password as the pending one; with `keep_stale`, one that may be set somewhere is copied first."""
+        """Generate a password, save it as the pending one, and return it.
+
+        With `keep_stale`, an earlier pending password is copied first, unless it is known never to have been set.
+        """
         pending = storage.pending()
         if keep_stale and self.has_stale(storage):
             yield from self.keep(pending, self.new_suffix())
         password = new_password()
         yield f"writing {pending.says}"
         pending.replace(password)
-        pending.read()  # it has the format of the old value, which can be another user's
+        pending.read()  # raises if the value has inherited another user's name from the old value
         yield from self._wait_until_stored(pending, password)
         return password
 
@@ -87,7 +97,10 @@ class PasswordRotation(Service):
         return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused_operations)
 
     def setting_of_pending(self, storage: PasswordStorage) -> StepRecord | None:
-        """Return the step that has, or may have, set the pending password, unless that password is in place too."""
+        """Return the step of an unfinished change that has, or may have, set the pending password on the HSMs.
+
+        Return None if no password is pending, or if the pending password is the current one too.
+        """
         password = storage.pending().read()
         if password is None or holds(storage, password):
             return None
@@ -111,7 +124,9 @@ class PasswordRotation(Service):
             raise OperationFailed(storage.says, why, fix)
 
     def staged(self, storage: PasswordStorage, expected_fingerprint: str, copy_suffix: str) -> Wait[Secret]:
-        """Return the password with this fingerprint: pending, or already in place.
+        """Return the password that an operation has saved, whether it is still pending or already in place.
+
+        The operation knows it by `expected_fingerprint`. `copy_suffix` is that of its copy of the old password.
 
         Raises:
             Conflict: another password is pending, or as `check_not_overtaken`.

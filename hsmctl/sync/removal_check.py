@@ -1,4 +1,8 @@
-"""The check for last copies before HSMs are deleted: when the change is planned, and again before each deletion."""
+"""The check for last copies before HSMs are deleted: when the change is planned, and again before each deletion.
+
+A *last copy* is a key or user that only the HSMs to be removed have. This file gathers the facts, with a new sync check
+and the problems that earlier checks have left open. `rules/last_copy.py` judges them.
+"""
 
 from __future__ import annotations
 
@@ -81,14 +85,15 @@ class RemovalCheck(Service):
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
-        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, self._read, _add_missing_check)
+        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, self._recheck, _add_missing_check)
 
     def reads_keys(self, cluster: Cluster) -> bool:
         """Return whether the check lists the keys itself, which needs a stored login and a client host."""
         context = self.connection.context_of(cluster)
         return bool(context.user and is_stored(context.password) and self.connection.host_names(cluster))
 
-    def _read(self, planned: Precondition, results: StepResults) -> Precondition:
+    def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
+        """Repeat the check just before a deletion; `results` are those of the operation's earlier steps."""
         cluster = self.account.cluster(results["cluster_id"])
         inputs = LastCopyInputs.of(planned.inputs)
         risks = RemovalRisks()
@@ -97,15 +102,19 @@ class RemovalCheck(Service):
         return with_earlier_waiver(no_last_copy(cluster.cluster_id, risks, inputs), planned)
 
     def _risks(self, cluster: Cluster, hsm_ids: Collection[str]) -> RemovalRisks:
-        """Return what the removal of these HSMs can destroy, by a new check and the problems that it leaves open."""
+        """Return what the removal of these HSMs can destroy."""
         leaving = {*hsm_ids} - {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if not leaving:
             return RemovalRisks(basis="AWS could not create it, so it holds no keys")
-        return _Search(self, cluster, leaving).risks()
+        return _LastCopySearch(self, cluster, leaving).risks()
 
 
-class _Search:
-    """One search for last copies: a check, a reading of each HSM if it finds any, and more checks for new keys."""
+class _LastCopySearch:
+    """One search for last copies.
+
+    It runs a sync check. If a key or user is not on every HSM, it reads the HSMs one by one, once, to see where it is.
+    While AWS may still be copying a key, it pauses and checks again.
+    """
 
     def __init__(self, service: RemovalCheck, cluster: Cluster, leaving: Collection[str]) -> None:
         self._service = service
@@ -113,34 +122,38 @@ class _Search:
         self._leaving = leaving
         self._lists_keys = service.reads_keys(cluster)
         self._users_by_hsm: Mapping[str, Sequence[HsmUser]] = {}
-        self._failure = ""
-        self._obstacle = ""
+        self._failure = ""  # why the keys of every HSM were not seen
+        self._obstacle = ""  # why the HSMs were not read one by one
 
     def risks(self) -> RemovalRisks:
         """Search until nothing is at risk, or waiting cannot help."""
         began = self._service.clock.now()
-        first_listed: dict[str, int] = {}
-        shown_ids: set[str] = set()
-        has_read = False
+        first_listed: dict[str, int] = {}  # by key reference, after how many pauses
+        safe_ids: set[str] = set()  # the problems whose key or user was seen on an HSM that remains
+        has_read_each_hsm = False
         for pauses in count():
             report = self._check()
             for key in report.evidence.keys or ():
                 first_listed.setdefault(key.reference, pauses)
-            # On a busy cluster some key is always on its way; those made during the search get their time first.
-            just_made = {reference for reference, at in first_listed.items() if at and pauses - at < PAUSES}
-            uneven = self._problems_at_risk(report, just_made)
+            # A busy cluster is always copying some key, so a key that appears during the search counts only later.
+            just_made = {
+                reference
+                for reference, first_pause in first_listed.items()
+                if first_pause and pauses - first_pause < PAUSES
+            }
+            uneven = self._uneven_problems(report, just_made)
             are_new = all(problem.finding.is_new for problem in uneven)
-            if not has_read and (pauses >= PAUSES or not are_new):
-                has_read = True
+            if not has_read_each_hsm and (pauses >= PAUSES or not are_new):
+                has_read_each_hsm = True
                 self._read_each_hsm(uneven, report.evidence)
                 uneven_ids = {problem.finding.problem_id for problem in uneven}
                 uneven = [
                     problem
-                    for problem in self._problems_at_risk(report, just_made)
+                    for problem in self._uneven_problems(report, just_made)
                     if problem.finding.problem_id in uneven_ids
                 ]
-            shown_ids.update(problem.finding.problem_id for problem in uneven if self._is_shown(problem, report))
-            at_risk = [problem for problem in uneven if problem.finding.problem_id not in shown_ids]
+            safe_ids.update(problem.finding.problem_id for problem in uneven if self._is_safe(problem, report))
+            at_risk = [problem for problem in uneven if problem.finding.problem_id not in safe_ids]
             most_pauses = min((allowed_pauses(problem.finding, report) for problem in at_risk), default=0)
             if self._failure or pauses >= most_pauses:
                 break
@@ -186,27 +199,29 @@ class _Search:
             _logger.warning("could not check fully for a last copy: %s", "; ".join(report.evidence.failures.values()))
         return report
 
-    def _problems_at_risk(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:
-        """Return the open problems that a removal can turn into a loss."""
+    def _uneven_problems(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:
+        """Return the open problems that a removal can turn into a loss, except for the keys in `just_made`."""
         problems = uneven_copies(self._open_problems(report), report.evidence, len(self._leaving))
         return [problem for problem in problems if _reference(problem.finding) not in just_made]
 
     def _open_problems(self, report: CoverageReport) -> Sequence[OpenProblem]:
-        looks = self._observations(report)
-        return without_outdated_holders(open_problems(looks, self._cluster, self._service.clock.now()), looks)
+        observations = self._observations(report)
+        return without_outdated_holders(
+            open_problems(observations, self._cluster, self._service.clock.now()), observations
+        )
 
     def _observations(self, report: CoverageReport) -> Sequence[Observation]:
         """Return the cluster's observations, including that of this report even if it could not be stored."""
         history = self._service.connection.history
         now = self._service.clock.now()
         try:
-            looks = recall(history, self._cluster.cluster_id, now).observations
+            observations = recall(history, self._cluster.cluster_id, now).observations
         except HsmctlError as error:
             self._failure = self._failure or f"earlier checks cannot be read: {error}"
-            looks = ()
+            observations = ()
         if report.observation:  # if it was stored too, having it twice changes nothing
-            looks = (*looks, report.observation)
-        return looks
+            observations = (*observations, report.observation)
+        return observations
 
     def _read_each_hsm(self, problems: Sequence[OpenProblem], evidence: ClusterEvidence) -> None:
         """Read the HSMs one by one and store the result. A login or host that has just failed is not tried again."""
@@ -225,12 +240,14 @@ class _Search:
         except HsmctlError as error:
             self._obstacle = joined(": ", (str(error), error.hint))
 
-    def _is_shown(self, problem: OpenProblem, report: CoverageReport) -> bool:
+    def _is_safe(self, problem: OpenProblem, report: CoverageReport) -> bool:
+        """Return whether the key or user of this problem is known to be on an HSM that remains."""
         if self._users_by_hsm and problem.finding.subject.topic is Topic.USERS:
             return user_remains(problem.finding.name, self._users_by_hsm, self._leaving, report.evidence)
         return not is_at_risk(problem, self._leaving, report.evidence, self._service.clock.now())
 
     def _basis(self, report: CoverageReport) -> str:
+        """Say what the search has checked, or what it needs to check more."""
         if self._lists_keys:
             return report.checked.removesuffix(".")
         unchecked = "keys" if report.evidence.users is not None else "users and keys"
@@ -256,7 +273,10 @@ def _with_check(step: Step, check: Precondition) -> Step:
 
 
 def _with_new_counts(step: Step, unchecked_reason: str) -> Step:
-    """Return the step whose comparison of counts waits for new ones; the check for a last copy follows it."""
+    """Make the step's comparison of key counts wait for new counts, which the check for a last copy then uses too.
+
+    `unchecked_reason` is the operator's reason for going on if none arrive; it may be empty.
+    """
     checks = list(step.preconditions)
     for index, check in enumerate(checks):
         if check.key == SafetyCheck.MOST_KEYS:

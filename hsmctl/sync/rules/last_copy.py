@@ -5,6 +5,16 @@ AWS reports that a key or user is not on every HSM, but not where it is. So it i
 HSM that remains: by a reading of each HSM, or by counts that cover every owner. A guess shows nothing.
 
 An HSM that has missed a key may also hold the only copy of a key that nobody lists; see `unlisted_owners.py`.
+
+The words of this file:
+
+- `leaving`: the ids of the HSMs that are to be removed.
+- `problems`: what this check and earlier ones found wrong, and no later check has seen repaired.
+- `evidence`, `report`: what the current check has read about the cluster, and its verdict on that.
+- *uneven*: a key or user that only some HSMs have, or have with that value or role.
+- *holders*: the HSMs that are known to have a key or user.
+- *reading*: a listing of each HSM by itself. Other listings show only whether all connected HSMs have a key.
+- *unlisted owners*: crypto users as whom nobody has logged in, so that their keys are unknown.
 """
 
 from __future__ import annotations
@@ -40,7 +50,7 @@ from hsmctl.sync.rules.sightings import KeyIndex, seen_key
 from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, last_unlisted_owners, owner_names
 
 _SAME_VALUE = ("attributes", "sharing")
-"""The causes with which every HSM has the key's value."""
+"""The causes of findings about a key that is on every HSM with the same value, so that no removal can lose it."""
 _MOST_NAMED = 3
 PAUSES = 3
 """For how many pauses of 15 seconds a key that may be new is awaited."""
@@ -50,7 +60,7 @@ BUSY_PAUSES = 60
 
 @dataclass(frozen=True, kw_only=True)
 class LastCopyInputs(Inputs):
-    """What the check before a deletion needs."""
+    """What a plan stores so that the check can be repeated before a deletion."""
 
     leaving: tuple[str, ...]
     """The HSM of the step, and those that later steps delete."""
@@ -68,9 +78,9 @@ class CopyAtRisk:
     says: str
     is_user: bool = False
     is_unlisted: bool = False
-    """Whether it stands for any key of the unlisted owners; it is then named after its HSM."""
+    """Whether this stands for any key of the unlisted owners. `name` is then the id of the HSM that may have it."""
     is_out_of_reach: bool = False
-    """Whether no check can settle it while an HSM does not answer."""
+    """Whether only an HSM that does not answer could show if the key still exists."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +95,7 @@ class RemovalRisks:
     unlisted_owners: tuple[str, ...] = ()
     """The crypto users whose keys were not listed."""
     owners_to_list: tuple[str, ...] = ()
-    """Those whose listing can show where a key is."""
+    """The unlisted owners whose listing could show where a key at risk is."""
     obstacle: str = ""
     """Why the HSMs were not read one by one."""
     rests_on_counts: bool = False
@@ -97,7 +107,8 @@ class RemovalRisks:
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
     """Return the problems of keys and users that only some HSMs hold, or hold in that form.
 
-    What a client host finds on all HSMs that it reaches is left out, if those are more than are `leaving`.
+    Here `leaving` is the number of HSMs that are removed. If the client host reaches more HSMs than that, a key or
+    user that all of them have is left out, because one of those HSMs remains.
     """
     if (evidence.connected or 0) <= leaving:
         evidence = replace(evidence, keys=None, users=None)
@@ -114,9 +125,13 @@ def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, le
     return [problem for problem in problems if not problem.vanished_in and is_uneven(problem.finding)]
 
 
-def without_outdated_holders(problems: Sequence[OpenProblem], looks: Sequence[Observation]) -> list[OpenProblem]:
-    """Drop a user's holders if the counts that name them may be older than a check that found all users in order."""
-    passed_times = [look.at for look in looks if look.passed and Subject(Topic.USERS) in look.scope.subjects]
+def without_outdated_holders(problems: Sequence[OpenProblem], observations: Sequence[Observation]) -> list[OpenProblem]:
+    """Return the problems without the holders of a user, where those come from counts that may be outdated.
+
+    Counts arrive minutes late. If a check found all users in order just before a problem was found, the counts may be
+    from before the problem began, and say nothing about where the user is.
+    """
+    passed_times = [check.at for check in observations if check.passed and Subject(Topic.USERS) in check.scope.subjects]
     current_problems = []
     for problem in problems:
         follows_passed_check = any(problem.found_in.at - passed_at <= FRESH for passed_at in passed_times)
@@ -128,21 +143,26 @@ def without_outdated_holders(problems: Sequence[OpenProblem], looks: Sequence[Ob
 
 
 def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: ClusterEvidence, now: datetime) -> bool:
-    """Return whether nothing of the last day shows that a healthy HSM which remains has this uneven key or user."""
+    """Return whether the removal may lose the uneven key or user of this problem.
+
+    It is safe only if a check of the last 24 hours shows it on a healthy HSM that remains. Where a key has two values,
+    each HSM that is removed must have been read with the usual value.
+    """
     if now - problem.found_in.at > RECENT:
         return True
     holders = {*problem.finding.holders}
     if problem.finding.subject.topic is Topic.USERS and not holders.isdisjoint(leaving):
-        return True  # counts are minutes old, and unlike a key, a user can be repaired first
+        return True  # the counts may be outdated, and the operator can simply repair the user first
     reading = problem.reading
     if reading and problem.read_in and now - problem.read_in.at <= RECENT:
         read_hsms = {*problem.read_in.scope.hsms}
-        without_other_value = {*reading.holders}
+        hsms_without_other_value = {*reading.holders}
         if reading.is_partial:
-            without_other_value.update(reading.hsms, {*leaving} - read_hsms)
-        if not without_other_value.issuperset(leaving):
+            hsms_without_other_value.update(reading.hsms, {*leaving} - read_hsms)
+        if not hsms_without_other_value.issuperset(leaving):
             return True
-        # Counts speak only for HSMs that joined later, and an HSM that they suspect may have lost it since.
+        # The reading overrules the counts, except for HSMs that joined later. A holder that the counts now suspect may
+        # have lost the key since the reading.
         holders = (holders - read_hsms) | ({*reading.holders} - {*problem.finding.hsms})
     return holders.isdisjoint(_remaining(evidence, leaving))
 
@@ -150,15 +170,19 @@ def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: Cluster
 def user_remains(
     name: str, users: Mapping[str, Sequence[HsmUser]], leaving: Collection[str], evidence: ClusterEvidence
 ) -> bool:
-    """Return whether the listings of single HSMs show an uneven user, in each of its roles, on an HSM that remains."""
+    """Return whether the HSMs that remain have an uneven user, in each role that it has on any HSM.
+
+    `users` are the users of each ACTIVE HSM, read one HSM at a time.
+    """
     roles = {hsm_id: user.role for hsm_id, listed in users.items() for user in listed if user.name == name}
     all_roles = {*roles.values()}
     if not roles or (len(roles) == len(users) and len(all_roles) == 1 and not evidence.degraded):
-        return False  # they contradict the listing of the whole cluster
+        return False  # the user was reported as uneven, so listings without a difference are not believed
     return all_roles == {roles[hsm_id] for hsm_id in _remaining(evidence, leaving) & roles.keys()}
 
 
 def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
+    """Return the healthy ACTIVE HSMs that are sure to remain."""
     if not {*leaving} <= {hsm.hsm_id for hsm in evidence.hsms}:
         return set()  # CloudHSM replaced one, and its replacement is deleted instead
     return {*evidence.active} - {*leaving, *evidence.unhealthy}
@@ -191,7 +215,10 @@ def owners_worth_listing(at_risk: Sequence[OpenProblem], evidence: ClusterEviden
 def copies_at_risk(
     problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], began: datetime
 ) -> Iterator[CopyAtRisk]:
-    """Yield what a removal may lose: these problems and, unless all users were listed, what counts suggest."""
+    """Yield what a removal may lose: the key or user of each of these problems, and users that only counts show.
+
+    `began` is when the current check began. A problem from before that is shown with its time.
+    """
     for problem in problems:
         finding = problem.finding
         if finding.key and finding.is_new and _is_gone(finding.key, finding.subject, report.evidence):
@@ -229,9 +256,10 @@ def _is_gone(key: SeenKey, subject: Subject, evidence: ClusterEvidence) -> bool:
 def unlisted_owners(
     evidence: ClusterEvidence, observations: Sequence[Observation], now: datetime
 ) -> tuple[str, ...] | None:
-    """Return the crypto users whose keys are unknown; empty if their names are unknown too, and None if there are none.
+    """Return the crypto users whose keys are unknown.
 
-    If this check has listed no keys, the last one that did speaks for it.
+    The result is None if every key was listed, and empty if not even the names of those users are known. If the current
+    check has listed no keys, the answer comes from the last check among `observations` that did.
     """
     if evidence.keys is not None:
         return None if evidence.sees_every_key else evidence.unlisted_owners
@@ -246,7 +274,10 @@ def unlisted_owners(
 def unlisted_copies(
     problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], owners: Collection[str]
 ) -> Iterator[CopyAtRisk]:
-    """Yield a risk for each HSM that is removed after it has missed a key; the keys of `owners` are unknown."""
+    """Yield a risk for each HSM to be removed that has missed a key.
+
+    Such an HSM was out of step with the others, so it may have a key of the unlisted `owners` that the others lack.
+    """
     hsm_ids = hsms_that_missed_keys(problems)
     for finding in report.findings:
         if finding.name == KEY_METRIC and finding.cause == LASTING_GAP:
@@ -262,11 +293,12 @@ def unlisted_copies(
 
 
 def _even_keys(evidence: ClusterEvidence) -> KeyIndex:
+    """Return the keys that are the same on every HSM that the client host reaches."""
     return KeyIndex(seen_key(key) for key in evidence.keys or () if key.coverage == FULL and not key.differing)
 
 
 def why_incomplete(report: CoverageReport) -> str:
-    """Return what kept a check from seeing the keys of every HSM; else empty."""
+    """Return what kept a check from seeing the keys of every HSM; empty if nothing did."""
     evidence = report.evidence
     if evidence.keys is None:
         return (
@@ -275,9 +307,9 @@ def why_incomplete(report: CoverageReport) -> str:
     if EvidenceLevel.LOGIN in evidence.failures:
         return evidence.failures[EvidenceLevel.LOGIN]
     user_names = {user.name for user in evidence.users or ()}
-    for other in evidence.unlisted:
-        if other.has_failed and other.user in user_names:
-            return f"{other.user}: {other.why}"
+    for unlisted in evidence.unlisted:
+        if unlisted.has_failed and unlisted.user in user_names:  # even one whose keys a sync check may only count
+            return f"{unlisted.user}: {unlisted.why}"
     if not evidence.reaches_all:
         return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
     for finding in report.findings:
@@ -291,7 +323,11 @@ def why_incomplete(report: CoverageReport) -> str:
 
 
 def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -> Precondition:
-    """Check that no key or user is known to be only on the HSMs that are removed."""
+    """Return the precondition that no key or user is known to be only on the HSMs that are removed.
+
+    It fails if `risks` has a copy at risk, and is unknown if the keys could not be checked. The names of the copies are
+    stored with `inputs`, so that a waiver covers these and no later ones.
+    """
     names = tuple(sorted(set(map(_stored_name, risks.copies))))
     kinds = sorted({"user" if copy.is_user else "key" for copy in risks.copies}) or ["key"]
     base = Precondition(
@@ -305,8 +341,8 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
     check = Command("sync check", cluster=cluster_id)
     if risks.copies:
         sentences = [copy.says for copy in risks.copies[:_MOST_NAMED]]
-        if more := len(risks.copies[_MOST_NAMED:]):
-            sentences.append(f"and {more:,} more")
+        if unnamed_count := len(risks.copies[_MOST_NAMED:]):
+            sentences.append(f"and {unnamed_count:,} more")
         why = "; ".join(sentences)
         if not any(copy.is_unlisted for copy in risks.copies):
             why = _with_unlisted(why, risks)
@@ -338,7 +374,10 @@ def _with_unlisted(why: str, risks: RemovalRisks) -> str:
 
 
 def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precondition:
-    """Return the repeated check, waived if the operator's reason was given for what it finds now."""
+    """Return the check as `repeated` before a deletion, with the waiver of the `planned` one if that still fits.
+
+    It fits if every key and user that is at risk now was named in the plan.
+    """
     if repeated.met:
         return repeated
     accepted_keys = {*LastCopyInputs.of(planned.inputs).keys}
@@ -354,6 +393,7 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
 
 
 def _stored_name(copy: CopyAtRisk) -> str:
+    """Return the name by which a plan remembers that the operator has accepted this risk."""
     name = quote(copy.name, safe="", errors="replace")
     if copy.is_unlisted:
         return f"unlisted:{name}"
@@ -361,6 +401,7 @@ def _stored_name(copy: CopyAtRisk) -> str:
 
 
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
+    """Yield the alternatives that a refusal offers, the safest first and the waiver last."""
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
     has_unlisted = any(copy.is_unlisted for copy in risks.copies)

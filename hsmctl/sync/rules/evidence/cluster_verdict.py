@@ -1,6 +1,9 @@
-"""The verdict on a real cluster: findings, scope and verdict word, from its evidence.
+"""The verdict of a sync check on a real cluster, and the sentences that say what the check has covered.
 
-A known error counts more than missing evidence. Reported evidence alone never leads to the verdict "in sync".
+The HSMs of a real cluster cannot be read one by one without special means. The *evidence* is what can be read instead:
+CloudWatch's counts of keys and users, and what cloudhsm-cli on a client host reports about all HSMs together. That
+never proves that the HSMs are equal, so the best verdict is "no difference seen", not "in sync". A known error counts
+more than missing evidence.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ _MOST_CERTIFICATES = 60
 
 @dataclass(frozen=True, slots=True)
 class ComparedItem:
-    """Things of one kind in which the check found nothing, or which it could not see."""
+    """One row of what a check has compared, such as "12 keys" with the result "on every HSM", or "not checked"."""
 
     item: str
     result: str
@@ -71,12 +74,14 @@ class CoverageReport:
     scope: str
     """How much the check could see, in one line."""
     full_scope: bool
+    """Whether the check saw every key on every HSM."""
     key_trend: GapTrend = field(default_factory=GapTrend)
     observation: Observation | None = None
-    """What is stored of it; None if it only counted."""
+    """What the history stores of this check; None if the check only read counts."""
     certificate_notes: tuple[Observation, ...] = ()
-    """What is stored with it about trust anchors and the host's client certificate."""
+    """What the history also stores about the trust anchors and the host's client certificate."""
     parking: Parking | None = None
+    """Set if the cluster was scaled to no HSMs, so that its keys exist only in a backup."""
 
     @property
     def smallest_gap(self) -> int:
@@ -126,7 +131,7 @@ class CoverageReport:
 
     @property
     def summary(self) -> str:
-        """Return the headline, after the verdict if there are problems, else before the keys that it leaves out."""
+        """Return the verdict with the worst problem; without problems, the headline and which keys were not listed."""
         if self.problems:
             return f"{self.verdict}: {self.headline}"
         if others := self._other_keys:
@@ -179,41 +184,51 @@ class CoverageReport:
         evidence = self.evidence
         keys = evidence.counts.get(KEY_METRIC, {})
         free_slots = evidence.counts.get(USER_METRIC, {})
-        users = {name: limits(evidence.hsm_type).users - slots for name, slots in free_slots.items()}
+        users = {hsm_id: limits(evidence.hsm_type).users - slots for hsm_id, slots in free_slots.items()}
         series = evidence.series.get(KEY_METRIC, {})
-        counted_at = {name: samples[-1].at for name, samples in series.items() if samples}
-        gaps = gap_series(series, [name for name in evidence.active if name in keys])
-        suspects = {name for problem in self.problems for name in problem.hsms}
+        counted_at = {hsm_id: samples[-1].at for hsm_id, samples in series.items() if samples}
+        gaps = gap_series(series, [hsm_id for hsm_id in evidence.active if hsm_id in keys])
+        suspects = {hsm_id for problem in self.problems for hsm_id in problem.hsms}
         return tuple(
             HsmCounts(
-                hsm_id=name,
-                zone=evidence.zones.get(name, ""),
-                keys=keys.get(name),
-                users=users.get(name),
-                at=counted_at.get(name),
-                gaps=gaps.get(name, ()),
-                suspected=name in suspects,
+                hsm_id=hsm_id,
+                zone=evidence.zones.get(hsm_id, ""),
+                keys=keys.get(hsm_id),
+                users=users.get(hsm_id),
+                at=counted_at.get(hsm_id),
+                gaps=gaps.get(hsm_id, ()),
+                suspected=hsm_id in suspects,
             )
-            for name in evidence.active
+            for hsm_id in evidence.active
         )
 
 
 def _compared_items(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
+    """Yield a row for the keys, users, trust anchors and quorum settings that `problems` do not name."""
     everywhere = "on every connected HSM"
     if evidence.reaches_all:
         everywhere = "on every HSM"
     scope = evidence.key_scope
-    parts = {EvidenceKind.KEY: evidence.keys, EvidenceKind.USER: evidence.users, EvidenceKind.ANCHOR: evidence.anchors}
-    for kind, part in parts.items():
-        wrong = sum(
+    listings = {
+        EvidenceKind.KEY: evidence.keys,
+        EvidenceKind.USER: evidence.users,
+        EvidenceKind.ANCHOR: evidence.anchors,
+    }
+    for kind, listing in listings.items():
+        wrong_count = sum(
             len(problem.references) or 1 for problem in problems if problem.kind is kind and problem.cause != GONE
         )
-        if part is None:
+        if listing is None:
             yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False, kind=kind)
-        elif len(part) > wrong:
-            unlisted = scope.unseen_keys if scope and not scope.complete and kind is EvidenceKind.KEY else None
-            total = len(part) + (unlisted or 0) if wrong or unlisted else None
-            yield ComparedItem(counted_of(len(part) - wrong, total, kind), everywhere, checked=True, kind=kind)
+        elif len(listing) > wrong_count:
+            unlisted_count = 0
+            if scope and not scope.complete and kind is EvidenceKind.KEY:
+                unlisted_count = scope.unseen_keys or 0
+            total = None
+            if wrong_count or unlisted_count:
+                total = len(listing) + unlisted_count
+            item = counted_of(len(listing) - wrong_count, total, kind)
+            yield ComparedItem(item, everywhere, checked=True, kind=kind)
     if not any(problem.kind is EvidenceKind.QUORUM for problem in problems):
         if evidence.values is None:
             yield ComparedItem("Quorum settings", "not checked", checked=False, kind=EvidenceKind.QUORUM)
@@ -226,18 +241,21 @@ def _compared_items(evidence: ClusterEvidence, problems: Sequence[CoverageFindin
 
 
 def judge(evidence: ClusterEvidence, vanished: Sequence[CoverageFinding] = ()) -> CoverageReport:
-    """Return the findings and the verdict that the evidence leads to, with reported keys and users that are gone."""
+    """Return the findings, worst first, and the verdict that the evidence leads to.
+
+    `vanished` are findings about keys and users that an earlier check reported and that no HSM lists any more.
+    """
     order = list(EvidenceSeverity)
     key_counts = CountHistory(evidence, KEY_METRIC)
     findings = (*vanished, *cluster_findings(evidence, key_counts))
     ranked = tuple(sorted(findings, key=lambda finding: (order.index(finding.severity), finding.cause != COPYING)))
-    scope, full = _scope(evidence)
+    scope, is_full_scope = _scope(evidence)
     return CoverageReport(
         evidence=evidence,
         findings=ranked,
         verdict=_verdict(evidence, ranked),
         scope=scope,
-        full_scope=full,
+        full_scope=is_full_scope,
         key_trend=key_counts.trend,
     )
 
@@ -265,19 +283,22 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
         return f"{'; '.join(parts)}; keys not read", False
     listed = len(evidence.keys or ())
     parts.append(f"{counted(listed, 'key')} checked as {user_names(evidence.as_users)}")
-    on_hsms = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
-    if on_hsms is not None and key_scope.complete and 0 < on_hsms - listed <= _MOST_CERTIFICATES:
-        parts.append(_count_surplus(on_hsms - listed))
-    elif on_hsms is not None and on_hsms > listed:
-        parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - listed:,} were only counted")
-        if on_hsms - listed <= _MOST_CERTIFICATES:
+    highest_count = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
+    if highest_count is not None and key_scope.complete and 0 < highest_count - listed <= _MOST_CERTIFICATES:
+        parts.append(_count_surplus(highest_count - listed))
+    elif highest_count is not None and highest_count > listed:
+        parts.append(f"the HSMs report {highest_count:,} token keys; {highest_count - listed:,} were only counted")
+        if highest_count - listed <= _MOST_CERTIFICATES:
             parts.append("that count may include stored certificates")
-    complete = evidence.total in (None, listed) and on_hsms is not None and on_hsms <= listed
+    complete = evidence.total in (None, listed) and highest_count is not None and highest_count <= listed
     return "; ".join(parts), complete and key_scope.complete and evidence.reaches_all
 
 
 def _count_surplus(surplus: int) -> str:
-    """Explain a count above a listing of all users. AWS does not say whether it counts stored certificates."""
+    """Explain why AWS counts `surplus` more keys than all crypto users have listed.
+
+    AWS does not document whether it counts stored certificates.
+    """
     says = f"AWS's count is {surplus:,} higher; it is some minutes old"
     if surplus <= _MOST_CERTIFICATES:
         says += ", and may include stored certificates"

@@ -4,9 +4,13 @@ cloudhsm-cli names the keys that are not on every HSM, CloudWatch counts the key
 keys that it created or deleted. Counts and logs arrive minutes late, gaps in counts can cancel, and copies that AWS
 makes are not logged. So an HSM is certain only after a gap was steady for 15 minutes and has no other explanation.
 
-An HSM's gap is the highest count in the cluster minus its own count of the same minute. There are only candidates if no
-gap is large enough, if counts and logs disagree, or if an HSM is joining, degraded or disconnected. A gap that is too
-large, or older than the key, says nothing about that key.
+An HSM's *gap* is the highest count in the cluster minus its own count of the same minute. A gap that is too large, or
+older than a key, says nothing about that key. A cluster is *quiet* if its counts rarely change, and else *busy*.
+
+The result names HSMs that lack the key, *candidates* that may lack it, and *holders* that have it. It has only
+candidates if no gap is large enough, if counts and logs disagree, or if an HSM is joining, degraded or disconnected.
+Each `Clue` is one sentence of evidence for the operator. In every method, `logged` is what the audit logs say about
+the key, and `counts` are the gaps that can be those of the key.
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ HALF_DELETED = "half deleted"
 _SAME_TIME = timedelta(minutes=5)
 """How far the minute of a count can be from the time of the log entry about the same change."""
 _COUNTED_WITHIN = timedelta(minutes=3)
-"""How much later than the time of a count a key can be made that it includes: both are rounded to minutes."""
+"""A count can include a key that was made this long after the count's time, because both times are rounded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,17 +48,19 @@ class KeyLocation:
     candidates: tuple[str, ...]
     """Other HSMs that may lack it."""
     holders: tuple[str, ...]
+    """The HSMs that are known to have it."""
     certainty: Certainty
     cause: str
-    """missing, lost or half deleted."""
+    """`lost` if the HSMs had it, `half deleted` if some logged its deletion, and else `missing`."""
     since: datetime | None
+    """When it began to be missing, if that is known."""
     settled: bool
     """Whether it has lasted too long for a copy in progress."""
     clues: tuple[Clue, ...]
 
 
 class KeyLocator:
-    """Joins the evidence about the keys that are not on every HSM."""
+    """Locates the keys that are not on every HSM, from one check's evidence and the last hour of key counts."""
 
     def __init__(self, evidence: ClusterEvidence, history: CountHistory) -> None:
         self._evidence = evidence
@@ -63,8 +69,8 @@ class KeyLocator:
         self._counts = history.settled()
         # The counts of a busy cluster are reduced to the gaps that stay, which new keys do not cause.
         counted_keys = evidence.missing_keys if history.is_quiet else evidence.overdue_keys
-        self._counted = {key.reference for key in counted_keys}
-        self._missing = len(counted_keys)
+        self._counted_references = {key.reference for key in counted_keys}
+        self._missing_count = len(counted_keys)
         self._has_new_keys = len(evidence.overdue_keys) < len(evidence.missing_keys)
         self._whole_logs = evidence.whole_logs
         unbroken_logs = {hsm_id: log for hsm_id, log in evidence.logs.items() if not any(gaps(log))}
@@ -78,31 +84,32 @@ class KeyLocator:
         )
 
     def explains(self, gap: LastingGap) -> bool:
-        """Whether the listed keys are enough to explain a gap.
+        """Return whether the missing keys that were listed are enough to explain a gap.
 
-        A key that is newer than the gap counts only if all keys were listed: then the copies follow one another.
+        A key that is newer than the gap counts only if all keys were listed. The gap is then that of a series of new
+        keys, each of which is still being copied when the next is made.
         """
         evidence = self._evidence
-        causes = 0
+        explaining_keys = 0
         for key in evidence.missing_keys:
             earliest = evidence.ages.get(key.reference, KeyAge()).earliest
             if evidence.sees_every_key or not is_newer_than_gap(earliest, gap.since):
-                causes += 1
-        return gap.size <= causes
+                explaining_keys += 1
+        return gap.size <= explaining_keys
 
     def locate(self, key: ReportedKey) -> KeyLocation:
-        """What the evidence says about a key that is not on every HSM."""
+        """Return what the evidence says about a key that is not on every HSM."""
         logged = self._logged[key.reference]
         age = self._evidence.ages.get(key.reference, KeyAge())
         counts = self._counts_about(key, logged)
         hsms, candidates, certain = self._suspects(key, logged, counts)
         cause = MISSING
-        losers: set[str] = set()
+        losing_ids: set[str] = set()
         if logged.deleted:
             cause = HALF_DELETED
         elif hsms and all(self._has_lost(hsm_id, logged, age, counts) for hsm_id in hsms):
             cause = LOST
-            losers = hsms
+            losing_ids = hsms
         if counts:
             gap_since = counts.since
             settled = not self._is_new(counts.since)
@@ -117,13 +124,17 @@ class KeyLocator:
             cause=cause,
             since=min(logged.deleted.values(), default=_not_before_creation(gap_since, logged, age)),
             settled=settled,
-            clues=(self._count_clue(counts), *self._log_clues(logged, losers)),
+            clues=(self._count_clue(counts), *self._log_clues(logged, losing_ids)),
         )
 
     def _counts_about(self, key: ReportedKey, logged: LoggedKey) -> CountGaps | None:
-        """The counts, if their gaps can be those of this key: not too large, and not older than the key."""
+        """Return the counts if their gaps can be those of this key: not too large, and not older than the key."""
         counts = self._counts
-        if counts is None or key.reference not in self._counted or not 0 < max(counts.gaps.values()) <= self._missing:
+        if (
+            counts is None
+            or key.reference not in self._counted_references
+            or not 0 < max(counts.gaps.values()) <= self._missing_count
+        ):
             return None
         earliest = logged.created_at or self._evidence.ages.get(key.reference, KeyAge()).earliest
         if earliest and earliest > counts.since + _SAME_TIME:
@@ -133,7 +144,7 @@ class KeyLocator:
     def _suspects(
         self, key: ReportedKey, logged: LoggedKey, counts: CountGaps | None
     ) -> tuple[set[str], set[str], bool]:
-        """The HSMs that lack the key, the candidates, and whether the first are certain."""
+        """Return the HSMs that lack the key, the candidates, and whether the HSMs that lack it are certain."""
         evidence = self._evidence
         deleted = set(logged.deleted)
         key_gaps = counts.gaps if counts else {}
@@ -143,32 +154,33 @@ class KeyLocator:
         failed = frozenset() if was_everywhere else logged.failed
         if not evidence.sees_every_hsm:
             return deleted, behind | failed, False
-        by_counts = self._lacking_every_key(counts) if counts else set()
+        named_by_counts = self._lacking_every_key(counts) if counts else set()
         counts_are_certain = evidence.sees_every_key and self._is_steady()
         if deleted:
             deletions_are_certain = self._deletions_fit and self._is_steady()
-            if deleted <= by_counts:
-                return by_counts, behind, counts_are_certain or deletions_are_certain
+            if deleted <= named_by_counts:
+                return named_by_counts, behind, counts_are_certain or deletions_are_certain
             return deleted, behind, deletions_are_certain
-        by_logs = set() if was_everywhere else self._left_out_of_copy(key, logged)
-        if by_counts and (evidence.sees_every_key or by_logs <= by_counts):
-            return by_counts, behind, counts_are_certain
-        counts_agree = not behind or (by_logs <= behind and not by_counts)
-        if by_logs and counts_agree:
-            return by_logs, behind, False
-        return set(), behind | by_logs | failed, False
+        named_by_logs = set() if was_everywhere else self._left_out_of_copy(key, logged)
+        if named_by_counts and (evidence.sees_every_key or named_by_logs <= named_by_counts):
+            return named_by_counts, behind, counts_are_certain
+        counts_agree = not behind or (named_by_logs <= behind and not named_by_counts)
+        if named_by_logs and counts_agree:
+            return named_by_logs, behind, False
+        return set(), behind | named_by_logs | failed, False
 
     def _lacking_every_key(self, counts: CountGaps) -> set[str]:
         """Return the HSMs that are behind by the number of missing keys, and so lack each of them."""
-        hsm_ids = {hsm_id for hsm_id, gap in counts.gaps.items() if gap == self._missing}
+        hsm_ids = {hsm_id for hsm_id, gap in counts.gaps.items() if gap == self._missing_count}
         if len(hsm_ids) > 1 and not (self._evidence.sees_every_key or counts.at_once):
             return set()  # gaps that appeared one after the other are likely to be those of several keys
         return hsm_ids
 
     def _left_out_of_copy(self, key: ReportedKey, logged: LoggedKey) -> set[str]:
-        """The one HSM that the client's copy did not reach, if the logs show one.
+        """Return the one HSM that got no copy of the key, if the logs show one.
 
-        That another HSM generated the key shows nothing once AWS has had time to copy it, since AWS logs no copy.
+        The client that makes a key copies it to the other HSMs, which log that. AWS copies keys too, without an entry.
+        So if only the HSM that made the key has an entry, that shows nothing once AWS has had time to copy it.
         """
         without_entry = {*self._evidence.active} - logged.holders
         if not logged.holders or len(without_entry) != 1:
@@ -184,30 +196,33 @@ class KeyLocator:
         return without_entry
 
     def _holders(self, counts: CountGaps | None) -> set[str]:
-        """The fullest HSMs, if they have every missing key: another is behind by all, or they count all listed keys."""
+        """Return the HSMs with the highest count, if recent and exact counts show that they have every missing key.
+
+        That is so if another HSM is behind by all missing keys, or if they count as many keys as were listed.
+        """
         evidence = self._evidence
         if counts is None or self._now - counts.at > FRESH:
             return set()
         if not (evidence.sees_every_hsm and evidence.sees_every_key) or self._history.trend.smallest > 1:
             return set()
         counts_every_key = max(counts.counts.values()) == sum(key.token for key in evidence.keys or ())
-        gaps_show_every_key = self._history.is_quiet and sum(counts.gaps.values()) >= self._missing
-        if max(counts.gaps.values()) == self._missing or (counts_every_key and gaps_show_every_key):
+        gaps_show_every_key = self._history.is_quiet and sum(counts.gaps.values()) >= self._missing_count
+        if max(counts.gaps.values()) == self._missing_count or (counts_every_key and gaps_show_every_key):
             return {hsm_id for hsm_id, gap in counts.gaps.items() if not gap}
         return set()
 
     def _has_lost(self, hsm_id: str, logged: LoggedKey, age: KeyAge, counts: CountGaps | None) -> bool:
-        """Whether the HSM had the key and logged no deletion."""
-        fell = counts is not None and counts.fell(hsm_id) and self._missing == counts.gaps[hsm_id]
+        """Return whether an HSM that lacks the key once had it: its count fell, or its log shows the key."""
+        count_fell = counts is not None and counts.fell(hsm_id) and self._missing_count == counts.gaps[hsm_id]
         earliest = logged.created_at or age.earliest
         if counts and earliest and earliest >= counts.since:
             if self._other_keys_changed(counts.since - _SAME_TIME):
                 return False  # the gap is older than the key, and can be that of the others
-            fell = False  # the count before the fall did not include this key
-        return hsm_id in self._whole_logs and (fell or hsm_id in logged.holders)
+            count_fell = False  # the count before the fall did not include this key
+        return hsm_id in self._whole_logs and (count_fell or hsm_id in logged.holders)
 
     def _other_keys_changed(self, since: datetime) -> bool:
-        """Whether the logs have recent entries about keys that are not missing."""
+        """Return whether the logs have recent entries about keys that are not missing."""
         missing_handles = {handle_of(key.reference) for key in self._evidence.missing_keys}
         return any(
             entry.at >= since and missing_handles.isdisjoint(entry.handles)
@@ -217,13 +232,15 @@ class KeyLocator:
         )
 
     def _is_new(self, since: datetime) -> bool:
+        """Return whether a difference that began at this time can still be a copy in progress."""
         return self._now - since < SETTLED
 
     def _listed_long_ago(self) -> bool:
+        """Return whether a check of 15 minutes ago or more listed the same missing keys."""
         return any(not self._is_new(at) for at in self._evidence.listed_at)
 
     def _is_steady(self) -> bool:
-        """Whether a check of 15 minutes ago or more listed the same keys, and the gaps have been steady since."""
+        """Return whether a check at least 15 minutes ago listed the same keys, and the gaps have not changed since."""
         counts = self._counts
         if counts is None or self._now - counts.at > FRESH:
             return False
@@ -232,6 +249,7 @@ class KeyLocator:
         return any(counts.steady_since < at and not self._is_new(at) for at in self._evidence.listed_at)
 
     def _count_clue(self, key_counts: CountGaps | None) -> Clue:
+        """Say what the counts show. `key_counts` is None if their gaps cannot be those of the key."""
         counts = self._counts
         source = "CloudWatch"
         if counts is None:
@@ -259,14 +277,15 @@ class KeyLocator:
         verb = "has" if len(behind) == 1 else "have"
         return Clue(f"{counted(len(behind), 'HSM')} {verb} fewer keys", says, source)
 
-    def _log_clues(self, logged: LoggedKey, losers: set[str]) -> Iterator[Clue]:
+    def _log_clues(self, logged: LoggedKey, losing_ids: set[str]) -> Iterator[Clue]:
+        """Say what the audit logs show about the key, or why they cannot. `losing_ids` are HSMs that lost it."""
         source = "audit log"
         if logged.deleted:
             when = minute(min(logged.deleted.values()))
             says = f"{', '.join(sorted(logged.deleted))} logged its deletion at {when}. Other HSMs still have it."
             yield Clue("The key was deleted on some HSMs", says, source)
-        elif losers:
-            says = f"{', '.join(sorted(losers))} seems to have had the key, and has logged no deletion."
+        elif losing_ids:
+            says = f"{', '.join(sorted(losing_ids))} seems to have had the key, and has logged no deletion."
             yield Clue("The key was probably lost", says, source)
         elif logged.holders or logged.failed:
             sentences = []
@@ -285,7 +304,7 @@ class KeyLocator:
 
 
 def is_newer_than_gap(made_after: datetime | None, gap_since: datetime) -> bool:
-    """Whether a key is known to have been made after a gap in the counts began."""
+    """Return whether a key is known to have been made after a gap in the counts began."""
     return made_after is not None and made_after > gap_since + _COUNTED_WITHIN
 
 
@@ -301,7 +320,7 @@ def _busy_count_clue(counts: CountGaps, *, is_about_key: bool) -> Clue:
 
 
 def _not_before_creation(gap_since: datetime | None, logged: LoggedKey, age: KeyAge) -> datetime | None:
-    """The beginning of a gap, as far as the key is known to have existed then."""
+    """Return since when a key is missing: since the gap began or the key was made, whichever is later, if known."""
     if gap_since is None:
         return None
     if made_at := logged.created_at or age.made_at:
