@@ -116,6 +116,7 @@ def test_an_unusable_value_that_a_clone_may_need_is_not_replaced(vault):
     vault.stored.parameters[f"/hsm/{USER}"] = NO_PASSWORD
     vault.change(USER, code=ExitCode.USAGE)
     assert vault.stored.parameters[f"/hsm/{USER}"] == NO_PASSWORD
+    assert vault.password(USER) == OLD
 
 
 def finish(steps):
