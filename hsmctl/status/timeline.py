@@ -79,6 +79,7 @@ class _SourceEvents:
     """What ended the reading early."""
     note: str = ""
     """What was left out of a large audit log without making it incomplete."""
+    has_all_alarms: bool = False
     more_queries: Sequence[_SourceQuery] = ()
     """The sources that this one has discovered, to read in the next round. It then has no events of its own."""
 
@@ -186,6 +187,7 @@ class Timelines(Service):
                 remark=answer.remark,
                 error=answer.error,
                 note=answer.note,
+                has_all_alarms=answer.has_all_alarms,
             )
             answers.append((answer, source))
         return answers
@@ -239,7 +241,8 @@ class Timelines(Service):
         )
         log = self.use(AuditLogs).read(request, [hsm_id], shortly_before(scope.deadline, self.clock))[hsm_id]
         events = of_stream(hsm_id, log.entries, self.clock.now(), has_other_hsms=self._has_several_hsms(scope))
-        return _SourceEvents(list(events), log_remark(log, scope.wanted), log.error, log_note(log))
+        has_all_alarms = not log_remark(log, Importance.ALARM)
+        return _SourceEvents(list(events), log_remark(log, scope.wanted), log.error, log_note(log), has_all_alarms)
 
     def _has_several_hsms(self, scope: _Scope) -> bool:
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from datetime import timedelta
 
 import pytest
@@ -67,12 +68,21 @@ def test_all_changes_of_a_busy_log_are_incomplete():
     assert "too many events" in ran.out
 
 
+def test_the_next_step_for_a_busy_log_gives_a_complete_answer():
+    world = World()
+    SearchedLogs(world, busy_hours=1)
+    _, _, command = hsmctl(world, "timeline").out.partition("next: see every deletion and failure: hsmctl ")
+    words = [word for word in shlex.split(command) if word != "--lab"]
+    assert hsmctl(world, *words).code == ExitCode.OK
+
+
 def test_a_deletion_without_a_known_handle_makes_the_log_incomplete():
     world = World()
     SearchedLogs(world).write(TOMBSTONE, 30)
     ran = hsmctl(world, "timeline")
     assert ran.code == ExitCode.PARTIAL
     assert "CN_TOMBSTONE_OBJECT have no key handle" in ran.out
+    assert "--alarms" not in ran.out
 
 
 def test_the_label_outlasts_the_next_listing(tmp_path):

@@ -14,7 +14,7 @@ from functools import partial
 
 import click
 
-from hsmctl.base.command import Command, advice_lines
+from hsmctl.base.command import Command, OptionValue, advice_lines
 from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
@@ -183,7 +183,7 @@ def _build_document(timeline: Timeline, *, sessions: bool, alarms: bool) -> Time
         whole=not timeline.unread,
         left_out=hidden_sessions,
         happenings=tuple(map(_event_row, events)),
-        looked=tuple(map(_source_row, timeline.looked)),
+        looked=tuple(_source_row(source, timeline) for source in timeline.looked),
     )
 
 
@@ -205,12 +205,19 @@ def _event_row(event: TimelineEvent) -> TimelineEventRow:
     )
 
 
-def _source_row(source: SourceRead) -> SourceReadRow:
+def _source_row(source: SourceRead, timeline: Timeline) -> SourceReadRow:
     why = source.remark
     hint = ""
     if source.error:
         why = str(source.error)
         hint = source.error.hint
+    elif source.remark and source.has_all_alarms:
+        options: dict[str, OptionValue] = {
+            "--alarms": True,
+            "--since": instant(timeline.since),
+            "--until": instant(timeline.until),
+        }
+        hint = "see every deletion and failure: " + Command("timeline", cluster=timeline.cluster_id, options=options)
     return SourceReadRow(
         source=source.source,
         name=source.name,

@@ -168,6 +168,8 @@ class SourceRead:
     """Why it is incomplete."""
     note: str = ""
     """What was left out of a large audit log, although it is complete for the events that were asked for."""
+    has_all_alarms: bool = False
+    """Whether an audit log that is incomplete lacks only events that `--alarms` would not show."""
 
     @property
     def whole(self) -> bool:

@@ -81,7 +81,7 @@ SCENES = {
         opening="kms key list",
         check="kms key list",
     ),
-    "logs-busy": _TIMELINE,
+    "logs-busy": Scene(opening="timeline orders", check="timeline orders --alarms"),
     "logs-denied": _TIMELINE,
     "logs-late": _TIMELINE,
     "logs-second-layout": _TIMELINE,
