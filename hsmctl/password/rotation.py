@@ -1,11 +1,11 @@
-"""Replaces a stored password: the new one is pending beside it until the HSMs have it, and the old one is kept.
+"""Replaces a stored password in steps, so that an interruption never loses the one that the HSMs have.
 
-A pending password belongs to the operation that saved it, which knows its fingerprint. Any other is never set: it may
-be an earlier password that has leaked.
+The steps of a password change call `PasswordRotation`. `keep` copies the old password, `stage` saves a new one as
+"pending" beside it, and once the HSMs have the new one, `promote` moves it into place. Methods that return `Wait` are
+generators that yield progress messages.
 
-`storage` is always the place of the current password: a file, keyring entry, secret or parameter. A copy of a password
-is stored beside it, under the same name with a suffix. A method that returns a `Wait` yields a text for the progress
-line while it waits for the store.
+A pending password belongs to the operation (the recorded change) that saved it and knows its fingerprint. No other
+pending password is ever set, because it may be an earlier one that has leaked.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import Passwords, new_password
 
 FINGERPRINT = "new_password_fingerprint"
-"""The result of the step that saves a pending password."""
+"""The name of the step result that holds the fingerprint of a pending password."""
 KEPT_IN = "old_password_kept_in"
-"""The result of a step that has copied the old password."""
+"""The name of the step result that says where the old password was copied to."""
 _FINGERPRINT_KEY = b"hsmctl pending password"
 
 
 class PasswordRotation(Service):
-    """Copies, saves and replaces passwords. Each step can be repeated, and ends when the store shows its result."""
+    """Moves passwords within their store. Each move can be repeated, and ends when the store shows it."""
 
     def copy_suffix(self, storage: PasswordStorage) -> str:
         """Return the suffix for a copy of the current password.
 
-        If a refused change has already copied this password, its suffix is used again, so that copies do not pile up.
+        If a refused change has left a copy of the same password, its suffix is reused.
         """
         for operation in self.connection.operations.all():
             if operation.state is not OperationState.REFUSED or KEPT_IN not in operation.found:
@@ -56,10 +56,9 @@ class PasswordRotation(Service):
         return f"{dated_suffix(self.clock.now())}-{secrets.token_hex(2)}"
 
     def keep(self, storage: PasswordStorage, suffix: str) -> Wait[PasswordStorage]:
-        """Copy a password within its store, if there is one; returns the place of the copy.
+        """Copy the password within its store, if there is one, and return the store of the copy.
 
-        Raises:
-            Conflict: the copy exists with another password.
+        Raises Conflict if the copy exists with another password.
         """
         suffix = allowed_suffix(storage, suffix)
         copy = storage.copy(suffix)
@@ -75,7 +74,8 @@ class PasswordRotation(Service):
     def stage(self, storage: PasswordStorage, *, keep_stale: bool) -> Wait[Secret]:
         """Generate a password, save it as the pending one, and return it.
 
-        With `keep_stale`, an earlier pending password is copied first, unless it is known never to have been set.
+        Args:
+            keep_stale: Whether to copy an earlier pending password first, if it may have been set on some HSM.
         """
         pending = storage.pending()
         if keep_stale and self.has_stale(storage):
@@ -88,7 +88,10 @@ class PasswordRotation(Service):
         return password
 
     def has_stale(self, storage: PasswordStorage) -> bool:
-        """Return whether a password is pending, other than one that is known never to have been set."""
+        """Return whether there is a pending password that may have been set on an HSM.
+
+        That is any pending password except that of a refused operation.
+        """
         password = storage.pending().read()
         if password is None:
             return False
@@ -97,9 +100,9 @@ class PasswordRotation(Service):
         return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused_operations)
 
     def setting_of_pending(self, storage: PasswordStorage) -> StepRecord | None:
-        """Return the step of an unfinished change that has, or may have, set the pending password on the HSMs.
+        """Return the step that has, or may have, set the pending password on the HSMs.
 
-        Return None if no password is pending, or if the pending password is the current one too.
+        Return None if there is no such step, or if that password is already the current one too.
         """
         password = storage.pending().read()
         if password is None or holds(storage, password):
@@ -110,10 +113,12 @@ class PasswordRotation(Service):
         return None
 
     def check_not_overtaken(self, storage: PasswordStorage, copy_suffix: str) -> None:
-        """End an operation whose store no longer has the password that it copied under this suffix.
+        """Fail the operation if another change has replaced the password in the meantime.
 
-        Raises:
-            OperationFailed: another change has put its password there.
+        Raises OperationFailed if the store has a password that differs from the copy.
+
+        Args:
+            copy_suffix: The suffix of the operation's copy of the old password; empty if it made none.
         """
         old_password = None
         with suppress(Denied):  # a role may write copies without reading them
@@ -124,13 +129,13 @@ class PasswordRotation(Service):
             raise OperationFailed(storage.says, why, fix)
 
     def staged(self, storage: PasswordStorage, expected_fingerprint: str, copy_suffix: str) -> Wait[Secret]:
-        """Return the password that an operation has saved, whether it is still pending or already in place.
+        """Return the password with this fingerprint, whether it is still pending or already in place.
 
-        The operation knows it by `expected_fingerprint`. `copy_suffix` is that of its copy of the old password.
+        Raises Conflict if another password is pending.
 
-        Raises:
-            Conflict: another password is pending, or as `check_not_overtaken`.
-            Unreachable: the store does not show it.
+        Raises OperationFailed if another change has replaced the current password.
+
+        Raises Unreachable if the store does not show the password in time.
         """
         pending = storage.pending()
 
@@ -152,7 +157,7 @@ class PasswordRotation(Service):
             raise Conflict(pending.says, why, "abandon the operation, and change the password again") from error
 
     def promote(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
-        """Replace the stored password by the pending one, which is removed once the store shows that."""
+        """Make the pending password the current one, and delete the pending copy once the store shows that."""
         if not holds(storage, password):
             yield f"writing {storage.says}"
             storage.replace(password)
@@ -171,10 +176,9 @@ class PasswordRotation(Service):
 
 
 def allowed_suffix(storage: PasswordStorage, suffix: str) -> str:
-    """Return this suffix for a copy or, if IAM forbids that copy, that of the version which the store keeps.
+    """Return this suffix for a copy or, if IAM forbids that copy, the suffix of the store's own old version.
 
-    Raises:
-        Denied: the copy is not allowed, and the store keeps no version.
+    Raises Denied if the copy is not allowed, and the store keeps no versions.
     """
     try:
         storage.copy(suffix).read()
@@ -186,7 +190,7 @@ def allowed_suffix(storage: PasswordStorage, suffix: str) -> str:
 
 
 def is_filled(storage: PasswordStorage) -> bool:
-    """Return whether something is stored, also if it is no usable password."""
+    """Return whether the store holds anything, even a value that is not a usable password."""
     try:
         return storage.read() is not None
     except UsageError:
@@ -210,7 +214,10 @@ def holds(storage: PasswordStorage, password: Secret) -> bool:
 
 
 def fingerprint(password: Secret) -> str:
-    """Identify a generated password for the journal; its 142 random bits cannot be guessed from this."""
+    """Return a keyed hash that identifies a generated password in the journal.
+
+    The password has 142 random bits, so it cannot be guessed from the hash.
+    """
     return password.fingerprint(_FINGERPRINT_KEY)[:16]
 
 
