@@ -1,4 +1,8 @@
-"""Keeps logins and changes away from kmsuser while KMS may use it: five wrong passwords would lock KMS out."""
+"""Refuses logins as `kmsuser`, and changes to it, while AWS KMS may be using it.
+
+KMS logs in as this crypto user while a custom key store is connected to the cluster. Five wrong passwords would lock
+the user, and so lock KMS out of its keys. If the key stores cannot be listed, the checks refuse too.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ def check_unused_by_kms(key_stores: AwsKeyStores, cluster_id: str) -> None:
 
 
 def check_kms_user_may_log_in(key_stores: AwsKeyStores, cluster_id: str) -> None:
-    """Refuse a login as `check_unused_by_kms` does, with advice that causes no outage."""
+    """Refuse a login as `check_unused_by_kms` does, but without advising to disconnect the key store."""
     try:
         check_unused_by_kms(key_stores, cluster_id)
     except Denied as error:

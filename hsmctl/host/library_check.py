@@ -1,6 +1,9 @@
-"""Which cluster CloudHSM's PKCS#11 library serves: checked before every login, and used to choose a client host.
+"""Checks before each login which cluster CloudHSM's PKCS#11 library on a client host is configured for.
 
-PKCS#11 does not tell which cluster has answered, so the library's configuration file is read, on its host.
+PKCS#11 does not tell which cluster has answered, so the library's configuration file is read on its host and compared
+with the HSM addresses from AWS. A host "serves" a cluster if they match. A `Replica` here is the token to open: either
+one from the settings, or an "implied" one, which is just the cluster, and for which `search` finds a host with the
+library. The result is a `LibrarySetup`, with which the library is started.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _logger = logging.getLogger(__name__)
-_OTHER_FILE = "CLOUDHSM_CONFIG_FILENAME"
+_CONFIG_VARIABLE = "CLOUDHSM_CONFIG_FILENAME"
 _READ = (
     "sh",
     "-c",
@@ -52,9 +55,10 @@ tr -d '\\000' 2>/dev/null <"$folder/customerCA.crt"; printf '\\0'
 cat -- "${own:-${CLOUDHSM_CONFIG_FILENAME:-$folder/cloudhsm-pkcs11.cfg}}"
 """,
 )
-"""Prints all in one round trip. Last is the library's file: the token's own, the environment's, or the usual one."""
+"""Prints four parts, separated by NUL: `installed`, cloudhsm-cli.cfg, the CA file, the library's configuration. The
+last is the file that the token's settings name, or else the environment's, or else the default."""
 _VALID_SECONDS = 10.0
-"""How long a passed check counts. One command logs in several times, and a host can be switched while the UI runs."""
+"""How long a passed check is cached. A command logs in often, but a host can change while the UI runs."""
 _NO_FILE = "run configure-pkcs11 there, or check config_folder of this client"
 _NO_LIBRARY = "install AWS's package cloudhsm-pkcs11 there, or correct the setting module"
 
@@ -66,9 +70,10 @@ class _Installation(NamedTuple):
     has_library: bool
     configuration: ClientConfiguration | None
     why_unread: str
-    """Why there is no configuration."""
+    """Why the library's configuration could not be read; empty if it was."""
     trusted_ca: str
     cli_configuration: str
+    """The text of cloudhsm-cli.cfg; empty if it cannot be read."""
     text: str = ""
     """The library's configuration as it is written."""
 
@@ -97,7 +102,7 @@ class LibraryCheck:
         Raises:
             Unreachable: the library does not serve the cluster; another token may serve it.
         """
-        if setup := self._recently_passed(replica):
+        if setup := self._cached_setup(replica):
             return setup
         host, module = _host_and_module(replica)
         installation = self._read(replica, deadline)
@@ -109,7 +114,7 @@ class LibraryCheck:
                 raise Unreachable(f"cannot load {module.path}", f"{host} has no such file", _NO_LIBRARY)
             what = f"cannot tell which cluster the library on {host} serves"
             raise Unreachable(what, installation.why_unread, _NO_FILE)
-        return self._note_passed(replica, installation, cluster)
+        return self._cache_setup(replica, installation, cluster)
 
     def may_serve(self, replica: Replica) -> bool:
         """Return False if the library is known not to be configured for the cluster; a login finds other faults."""
@@ -120,9 +125,9 @@ class LibraryCheck:
         return True
 
     def search(self, token: Replica, deadline: float, start: Callable[[LibrarySetup, ExitStack], T]) -> HostSearch[T]:
-        """Describe how the library of an implied token is found among the hosts of its cluster, and started there.
+        """Describe, for `HostChoice`, how to find a host with the library for an implied token and start it.
 
-        The search ends with NoLibrary if there is none, but cloudhsm-cli serves the cluster on a host.
+        The search raises NoLibrary if no host has a usable library, but cloudhsm-cli serves the cluster on one.
         """
 
         def prepare(host: str, resources: ExitStack) -> Callable[[], T]:
@@ -142,7 +147,12 @@ class LibraryCheck:
         return entry_replica(TokenEntry(name=host, module=module, host="" if host == LOCAL else host)).address
 
     def _check_implied(self, replica: Replica, deadline: float) -> LibrarySetup:
-        if setup := self._recently_passed(replica):
+        """Check the library on one candidate host.
+
+        If it is missing or not for the cluster, raises NoLibrary, unless cloudhsm-cli's configuration there fails the
+        check too.
+        """
+        if setup := self._cached_setup(replica):
             return setup
         cluster_id = replica.cluster_id
         installation = self._read(replica, deadline)
@@ -155,16 +165,16 @@ class LibraryCheck:
                 cli_configuration = parse_configuration(title, installation.cli_configuration)
                 self._check_configuration(replica, installation, cli_configuration, deadline)
             raise NoLibrary(f"no PKCS#11 library for {cluster_id}", error.why, error.hint) from error
-        return self._note_passed(replica, installation, cluster)
+        return self._cache_setup(replica, installation, cluster)
 
-    def _recently_passed(self, replica: Replica) -> LibrarySetup | None:
+    def _cached_setup(self, replica: Replica) -> LibrarySetup | None:
         valid_until, setup = self._passed.get((replica.address, replica.known_cluster_id), (0.0, None))
         if setup is None or valid_until < self._clock.monotonic():
             return None
         return replace(setup, replica=replica)
 
-    def _note_passed(self, replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
-        setup = _setup(replica, installation, cluster)
+    def _cache_setup(self, replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
+        setup = _build_setup(replica, installation, cluster)
         self._passed[replica.address, replica.known_cluster_id] = (self._clock.monotonic() + _VALID_SECONDS, setup)
         return setup
 
@@ -172,18 +182,18 @@ class LibraryCheck:
         host, module = _host_and_module(replica)
         folders = {entry.name: entry.config_folder for entry in self._context.clients}
         folder = folders.get(host) or CLI_FOLDER
-        paths = f"{module.environment.get(_OTHER_FILE, '')}\n{folder}\n{module.path}\n"
+        paths = f"{module.environment.get(_CONFIG_VARIABLE, '')}\n{folder}\n{module.path}\n"
         with closing(self._hosts().shared(host, deadline)) as machine:
             run = machine.run(_READ, paths.encode(), deadline_for_answer(deadline))
-            complaint = printable(run.stderr.decode(errors="replace").strip().removeprefix("cat: "))
+            stderr_text = printable(run.stderr.decode(errors="replace").strip().removeprefix("cat: "))
             parts = run.stdout.decode(errors="replace").split("\0", 3)
             if len(parts) < 4:
                 raise Unreachable(
-                    f"cannot read files on {host}", complaint, Command("client check", host, cluster=SAME_CLUSTER)
+                    f"cannot read files on {host}", stderr_text, Command("client check", host, cluster=SAME_CLUSTER)
                 )
             installed, cli_configuration, trusted_ca, text = parts
             if run.status:
-                return _Installation(host, bool(installed), None, complaint, "", cli_configuration)
+                return _Installation(host, bool(installed), None, stderr_text, "", cli_configuration)
             configuration = parse_configuration(f"the library's configuration on {host}", text)
             entry = configuration.of(replica.known_cluster_id)
             if entry is None or entry.ca_file != f"{folder}/customerCA.crt":
@@ -193,7 +203,11 @@ class LibraryCheck:
     def _check_configuration(
         self, replica: Replica, installation: _Installation, configuration: ClientConfiguration, deadline: float
     ) -> Cluster | None:
-        """Check which cluster the library is configured for, and return it if AWS has described it."""
+        """Raise an error unless the configuration is for the token's cluster, and return that cluster.
+
+        Returns None if the token's settings name the cluster and AWS cannot be asked; the addresses then stay
+        unchecked.
+        """
         cluster_id = replica.known_cluster_id
         has_entry = any(entry.name == replica.name for entry in self._context.tokens)
         library = f"token {replica.name}" if has_entry else installation.host
@@ -224,8 +238,12 @@ class LibraryCheck:
         return cluster
 
 
-def _setup(replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
-    """Return what a configuration that has passed means for the token. Another library may not read it."""
+def _build_setup(replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
+    """Derive the library's setup from a configuration that passed the check.
+
+    A file with several clusters is reduced to a private copy with the token's cluster only. A library that is not
+    CloudHSM's gets an empty setup, because it may not read that file.
+    """
     configuration = installation.configuration
     entry = configuration.of(replica.known_cluster_id) if configuration else None
     if configuration is None or entry is None or not is_cloudhsm_library(_host_and_module(replica)[1].path):
@@ -270,7 +288,7 @@ def _usable_configuration(replica: Replica, installation: _Installation) -> Clie
 
 
 def _joined_error(cluster_id: str, errors: Sequence[HsmctlError]) -> HsmctlError:
-    """Return one error for all hosts, with the fix for the most promising: a host of another cluster comes last."""
+    """Combine the hosts' errors, with the hint of the most promising host; those of other clusters come last."""
     if len(errors) == 1:
         return errors[0]
     ranked = sorted(errors, key=lambda error: (not isinstance(error, NoLibrary), isinstance(error, NotServing)))

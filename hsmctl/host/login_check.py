@@ -1,7 +1,9 @@
-"""A check before every PKCS#11 login: a user who is locked or differs between HSMs is not logged in.
+"""Prevents a PKCS#11 login as a user who is locked or differs between HSMs.
 
-The PKCS#11 library reports neither how many attempts are left nor which HSM counted one. So `user list` is read on a
-client host first, if the context has one: once for each user in a process, and without a login.
+The PKCS#11 library reports neither how many attempts are left nor which HSM counted one. So `cloudhsm-cli user list`,
+which needs no login, is read on a client host first, if one is configured. This happens once for each user in a
+process. A "gate" is a context manager around a login that can refuse it, and a `Replica` is the token that is logged in
+to.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ _Reading = FanOut[str, tuple[HsmUser, ...]]
 
 
 class LockedUserCheck:
-    """A gate that checks the user before the next gate."""
+    """A login gate that checks the user's state, and then passes the login on to another gate."""
 
     def __init__(self, console: Callable[[], ConsoleChooser], gate: LoginGate, clock: Clock) -> None:
         self._console = console
@@ -37,7 +39,10 @@ class LockedUserCheck:
         self._early_readings: dict[str, _Reading] = {}
 
     def read_ahead(self, cluster_id: str) -> None:
-        """Before the first login to a cluster, start to read its users while its library is found and started."""
+        """Start reading a cluster's users in the background, unless one of them was already checked.
+
+        This overlaps with finding and starting the PKCS#11 library.
+        """
         self._early_readings.pop(cluster_id, None)
         if all(checked_cluster != cluster_id for checked_cluster, _ in tuple(self._checked_users)):
             self._early_readings[cluster_id] = self._start_reading(cluster_id)

@@ -1,6 +1,8 @@
-"""Lets a plan refuse a change that needs the interactive mode of cloudhsm-cli on a host without one.
+"""Lets a plan refuse a change that needs cloudhsm-cli's interactive mode on a host where it does not work.
 
-So no password is generated and saved for a change that the operator has to type.
+Setting a password, MFA and quorum approvals all need that mode. An "obstacle" is a failed precondition of the plan,
+whose fix lists the commands for the operator to type. Failing while planning means that no password is generated and
+saved for a change that hsmctl cannot make.
 """
 
 from __future__ import annotations

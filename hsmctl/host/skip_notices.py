@@ -1,4 +1,8 @@
-"""Keeps the sentences about skipped client hosts until a command or a screen shows them."""
+"""Queues the notices about client hosts that were skipped, until a command or a screen shows them.
+
+`HostChoice` adds one whenever it uses another host in place of a broken one. A broken host is reported once, and again
+only after it has worked in between.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class SkipNotices:
-    """Names a broken host once, and again only after it has worked in between."""
+    """The pending notices, at most one for each cluster and host. Several threads can use it."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -19,7 +23,11 @@ class SkipNotices:
         """By cluster and host; empty once it was shown."""
 
     def add(self, cluster_id: str, used_host: str, skipped: Iterable[SkippedHost], *, are_shown: bool) -> None:
-        """Note which host was used instead of which others."""
+        """Record that `used_host` was used in place of the skipped hosts.
+
+        Args:
+            are_shown: The caller shows these hosts itself, so they are only marked as reported.
+        """
         with self._lock:
             if self._sentences.get((cluster_id, used_host)) == "":
                 del self._sentences[cluster_id, used_host]
@@ -31,7 +39,7 @@ class SkipNotices:
                     self._sentences.setdefault((cluster_id, host.name), sentence)
 
     def take(self) -> tuple[str, ...]:
-        """Return the sentences that nobody has shown yet."""
+        """Return the notices that have not been shown yet, and mark them as shown."""
         with self._lock:
             unshown = tuple(filter(None, self._sentences.values()))
             self._sentences = dict.fromkeys(self._sentences, "")

@@ -1,6 +1,8 @@
-"""A client host behind a command that gives a shell's standard input and output, such as `kubectl exec -i POD --`.
+"""A client host that is reached through a configured command, such as `kubectl exec -i POD --`.
 
-Some such commands record their arguments, so the only one is `sh`.
+The command, from the client's setting `exec`, must connect its standard input and output to a program on the host. Some
+such commands record their arguments, so the only argument added is `sh`, and `framed_shell.py` sends everything else
+through that shell's input. `ExecHost` implements `ClientHost`, as `SshHost` does for SSH.
 """
 
 from __future__ import annotations
@@ -34,11 +36,11 @@ print("open", time.monotonic() - began, flush=True)
 far.settimeout(None)
 relay(far.fileno())
 """
-"""Opens a TCP connection, prints how long that took, and connects it to standard input and output."""
+"""A Python script that opens a TCP connection, prints the time taken, and relays it over stdin and stdout."""
 
 
 class ExecHost:
-    """A client host for which the command is run once for each shell."""
+    """A client host behind an `exec` command, which is started once for each shell that is needed."""
 
     round_trip = 0.0
 
@@ -106,7 +108,7 @@ class ExecHost:
 
 
 class RelayedStream:
-    """A TCP connection that a program on the host relays."""
+    """A TCP connection from the host, relayed by a Python script that runs there."""
 
     def __init__(self, relay: FramedSession, connect_seconds: float) -> None:
         self.connect_seconds = connect_seconds
@@ -127,7 +129,7 @@ class RelayedStream:
 
 
 class ExecProcess:
-    """The standard input and output of the command, and so of a program on the host."""
+    """One run of the `exec` command, with non-blocking access to its standard streams."""
 
     def __init__(self, command: Sequence[str]) -> None:
         pipe = subprocess.PIPE
@@ -139,7 +141,7 @@ class ExecProcess:
         for stream in (self._stdin, self._stdout, self._stderr):
             os.set_blocking(stream.fileno(), False)
         self._unsent = memoryview(b"")
-        self._arrived = bytearray()
+        self._received = bytearray()
         self._error_output = b""
         self._open_outputs = [self._stdout, self._stderr]
 
@@ -156,16 +158,16 @@ class ExecProcess:
 
     def receive(self, deadline: float) -> bytes | None:
         """Receive data; empty at the end of the output, None at the deadline."""
-        while not self._arrived and self._stdout in self._open_outputs and self._exchange(deadline):
+        while not self._received and self._stdout in self._open_outputs and self._exchange(deadline):
             pass
-        if not self._arrived and self._stdout in self._open_outputs:
+        if not self._received and self._stdout in self._open_outputs:
             return None
-        data = bytes(self._arrived)
-        self._arrived = bytearray()
+        data = bytes(self._received)
+        self._received = bytearray()
         return data
 
     def take_errors(self) -> bytes:
-        """What has arrived on standard error since the last call."""
+        """Return what has arrived on standard error since the last call."""
         errors = self._error_output
         self._error_output = b""
         with suppress(ValueError):  # closed
@@ -173,7 +175,7 @@ class ExecProcess:
         return errors
 
     def close(self) -> None:
-        """End the input, which ends the program on the host; the command is killed if it does not follow."""
+        """Close the input, which ends the program on the host, and kill the command if it does not exit."""
         if self._stdin.closed:
             return
         self._open_outputs = []
@@ -190,7 +192,7 @@ class ExecProcess:
         self._stderr.close()
 
     def _exchange(self, deadline: float) -> bool:
-        """Write and read what is possible without blocking; False at the deadline and at the end."""
+        """Wait for the pipes, then write and read what is ready. Return False at the deadline or at EOF."""
         seconds_left = deadline - time.monotonic()
         if seconds_left <= 0 or self._stdout not in self._open_outputs:
             return False
@@ -214,10 +216,10 @@ class ExecProcess:
 
     def _read_from(self, stream: IO[bytes]) -> None:
         """Read what has arrived on standard output or standard error. Of the latter only the end is kept."""
-        part = stream.read(_CHUNK)
-        if not part:
+        chunk = stream.read(_CHUNK)
+        if not chunk:
             self._open_outputs.remove(stream)
         elif stream is self._stdout:
-            self._arrived += part
+            self._received += chunk
         else:
-            self._error_output = (self._error_output + part)[-_CHUNK:]
+            self._error_output = (self._error_output + chunk)[-_CHUNK:]

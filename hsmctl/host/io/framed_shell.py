@@ -1,8 +1,9 @@
-"""Runs every command on another host, over SSH or behind `exec`, between markers.
+"""Runs commands on a remote host through a plain `sh`, framing their output with random markers.
 
-A login can print greetings, have a shell that is no POSIX shell, or run a forced command, and `exec` commands differ in
-how they pass on arguments, exit statuses and standard error. So the host is asked only for `sh`, and commands go
-through its standard input. What it prints outside the markers is skipped, or quoted if no marker comes.
+`SshHost` and `ExecHost` both use this. A login can print greetings, have a shell that is not POSIX, or run a forced
+command, and `exec` commands such as kubectl differ in how they pass on arguments, exit statuses and standard error. So
+the host is asked only for `sh`, and commands go through its standard input. What the host prints outside the markers is
+skipped, or is quoted in the error if no marker comes.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def relay(far):
             while data:
                 data = data[os.write(1 if source else far, data):]
 """
-"""A function that connects a file descriptor to standard input and output."""
+"""Python source of a function that relays between a file descriptor and standard input and output."""
 _IN_TERMINAL = f"""import os, select, sys{RELAY}
 child, terminal = os.forkpty()
 if not child:
@@ -51,33 +52,34 @@ _LIST_PROGRAMS = (
     "$(python3 -I -S -c '' </dev/null >/dev/null 2>&1 && echo python3;"
     " command -v script >/dev/null && echo script; [ -t 0 ] && echo terminal)"
 )
-"""Python is started, because a python3 on the PATH can be a shim of pyenv that has no Python behind it."""
+"""Shell code that prints which of `python3` and `script` work, and `terminal` if the shell has one. Python is really
+started, because a python3 on the PATH can be a pyenv shim with no Python behind it."""
 _WINDOWS = re.compile(r"is not recognized as|CommandNotFoundException|Microsoft Windows|Windows PowerShell")
 """What cmd.exe and PowerShell print instead of starting sh."""
 _KEPT_ERROR_BYTES = 64 * 1024
 _QUOTED_CHARACTERS = 400
 _LINE_CHARACTERS = 1000
-"""A terminal cuts a line of input after 4,095."""
+"""The length of the pieces of a long input line; a terminal truncates lines after 4,095 characters."""
 
 
 class Session(ByteStream, Protocol):
-    """The standard input and output of what a host has started."""
+    """The standard input, output and error of a program that runs on a remote host."""
 
     @property
     def running(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the program is still running."""
         ...
 
     def take_errors(self) -> bytes:
-        """What has arrived on standard error since the last call."""
+        """Return what has arrived on standard error since the last call."""
         ...
 
 
 class FramedSession:
-    """A session whose output can be read up to a marker."""
+    """The streams of a remote program, with a buffer so that output can be read up to a marker."""
 
     def __init__(self, session: Session, open_sessions: set[FramedSession]) -> None:
-        """It is in `open_sessions` until it is closed."""
+        """Wrap the streams, and stay a member of `open_sessions` until closed."""
         self.send = session.send
         self._open_sessions = open_sessions
         self._session = session
@@ -92,7 +94,7 @@ class FramedSession:
 
     @property
     def running(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the program is still running."""
         return self._session.running
 
     def receive(self, deadline: float) -> bytes | None:
@@ -104,16 +106,16 @@ class FramedSession:
         return data
 
     def read_until(self, end: str, deadline: float) -> bytes | None:
-        """The output before `end`; None if that does not come, and then the output stays unread."""
+        """Return the output before the text `end`. If that never comes, return None and keep the output unread."""
         printed = bytearray()
         searched = 0
         while (index := printed.find(end.encode(), searched)) < 0:
             searched = max(0, len(printed) - len(end))
-            part = self.receive(deadline)
-            if not part or len(printed) > LARGEST_OUTPUT:
+            chunk = self.receive(deadline)
+            if not chunk or len(printed) > LARGEST_OUTPUT:
                 self._unread = bytes(printed)
                 return None
-            printed += part
+            printed += chunk
         self._unread = bytes(printed[index + len(end) :])
         return bytes(printed[:index])
 
@@ -123,11 +125,11 @@ class FramedSession:
         self._errors = b""
 
     def complaint(self) -> str:
-        """The last line on standard error so far."""
+        """Return the last line that has arrived on standard error."""
         return printable(next(reversed(self._error_lines()), ""))
 
     def quotation(self) -> str:
-        """The unread output and standard error, as one line."""
+        """Return the unread output and standard error as one short line, for an error message."""
         text = " ".join([self._unread[-_KEPT_ERROR_BYTES:].decode(errors="backslashreplace"), *self._error_lines()])
         return shortened(printable(" ".join(text.split())), _QUOTED_CHARACTERS)
 
@@ -139,7 +141,7 @@ class FramedSession:
 
 
 class FramedShells:
-    """The shells of one host, one for each program that runs at the same time. Several threads can use it."""
+    """A thread-safe pool of shells on one host, with one shell for each concurrently running program."""
 
     def __init__(
         self,
@@ -150,10 +152,13 @@ class FramedShells:
         *,
         runs_in_terminal: bool = False,
     ) -> None:
-        """`start_shell` asks the host for `sh` before a deadline.
+        """Prepare the pool without starting a shell.
 
-        The fixes are the hints for a host that gives no shell, and for one that gives it in a terminal. With
-        `runs_in_terminal` such a shell still runs commands; `open_process` is always refused there.
+        Args:
+            start_shell: Starts `sh` on the host before a deadline.
+            no_shell_fix: The hint in the error for a host that gives no shell.
+            terminal_fix: The hint in the error for a host that runs every shell in a terminal.
+            runs_in_terminal: Allow `run` in such a shell. `open_process` is always refused there.
         """
         self._host = host
         self._start_shell = start_shell
@@ -166,9 +171,9 @@ class FramedShells:
         self._idle: list[FramedSession] = []
 
     def has(self, program: str, deadline: float) -> bool:
-        """Whether the host has `python3` or `script`. It starts the first shell if there was none."""
+        """Return whether the host has `python3` or `script`, starting the first shell if necessary."""
         if not self._programs:
-            self._idle.append(self._shell(deadline))
+            self._idle.append(self._acquire_shell(deadline))
         return program in self._programs
 
     def makes_terminals(self, deadline: float) -> bool:
@@ -178,9 +183,9 @@ class FramedShells:
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command. printf is built into the shell, so the input is in no command line."""
-        text = _in_short_lines(_for_printf(stdin))
+        text = _split_quoted_text(_escape_for_printf(stdin))
         piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-; echo \" $?\""
-        shell = self._shell(deadline)
+        shell = self._acquire_shell(deadline)
         # The shell prints the marker, standard output, the marker, standard error with the status, and the marker.
         mark = f"echo {self._marker}"
         shell.send(f'{mark}; {{ errors=$({piped}); }} 3>&1; {mark}; printf %s "$errors"; {mark}\n'.encode(), deadline)
@@ -192,8 +197,8 @@ class FramedShells:
         return CommandResult(exit_status, stdout, stderr)
 
     def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
-        """Start a program in place of a shell."""
-        shell = self._shell(deadline)
+        """Replace a shell with a program, and return the streams, which now belong to that program."""
+        shell = self._acquire_shell(deadline)
         deadline = deadline_for_answer(deadline)
         if "terminal" in self._programs:
             self._idle.append(shell)
@@ -204,10 +209,9 @@ class FramedShells:
         return shell
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
-        """Start a program in a terminal that a program of the host makes.
+        """Start a program in a pseudo-terminal that python3 or `script` creates on the host.
 
-        Raises:
-            UsageError: the host has no such program.
+        Raises UsageError if the host has neither.
         """
         line = f"export TERM={KIND}; stty -echo cols {COLUMNS} rows {ROWS} && exec {shlex.join(command)}"
         if self.has("python3", deadline):
@@ -220,12 +224,16 @@ class FramedShells:
     def open_in_terminal(
         self, start: Callable[[str], Session], command: Sequence[str], deadline: float
     ) -> FramedTerminal:
-        """Start a program in a terminal of sshd; `start` gives a line to the login shell in that terminal.
+        """Start a program in a terminal that sshd allocates.
 
-        A terminal takes no long input, so the script is in the line, quoted in a way that csh and fish read too.
+        A terminal accepts no long input, so the script is part of the command line, quoted so that csh and fish read it
+        too.
+
+        Args:
+            start: Has the login shell run a command line in such a terminal.
         """
         script = f"stty -echo && printf %s {self._marker} && exec {shlex.join(command)}"
-        line = f"""sh -c 'eval "$(printf "$1")"' sh '{_for_printf(script.encode())}'"""
+        line = f"""sh -c 'eval "$(printf "$1")"' sh '{_escape_for_printf(script.encode())}'"""
         session = FramedSession(start(line), self._started)
         self._skip_greeting(session, self._marker, deadline)
         return FramedTerminal(session)
@@ -259,7 +267,7 @@ class FramedShells:
             return self._idle.pop()
         return None
 
-    def _shell(self, deadline: float) -> FramedSession:
+    def _acquire_shell(self, deadline: float) -> FramedSession:
         """An idle shell, or a new one."""
         while (shell := self._take_idle()) is not None:
             if shell.running:
@@ -321,22 +329,22 @@ class FramedTerminal:
 
     def receive(self, deadline: float) -> bytes:
         """Receive output; empty if the program or the session has ended."""
-        part = self._session.receive(deadline)
-        if part is None:
+        chunk = self._session.receive(deadline)
+        if chunk is None:
             raise timed_out()
-        return part
+        return chunk
 
     def close(self) -> None:
         """Hang up."""
         self._session.close()
 
 
-def _for_printf(data: bytes) -> str:
-    """The format with which printf prints the data. No shell changes it between single quotes."""
+def _escape_for_printf(data: bytes) -> str:
+    """Escape data as a printf format, which no shell alters between single quotes."""
     return re.sub(rb"[^\w ./+=:,]", lambda byte: b"\\%03o" % byte[0][0], data).decode()
 
 
-def _in_short_lines(text: str) -> str:
-    """Text between single quotes, continued over lines that a shell joins again."""
+def _split_quoted_text(text: str) -> str:
+    """Split the inside of a single-quoted string over continuation lines, which the shell joins again."""
     lines = (text[start : start + _LINE_CHARACTERS] for start in range(0, len(text), _LINE_CHARACTERS))
     return "'\\\n'".join(lines)

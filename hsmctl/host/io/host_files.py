@@ -1,7 +1,8 @@
-"""Files on a client host: the client's configuration, and temporary files for one cloudhsm-cli session.
+"""Reads and writes files on a client host, and parses the Client SDK's configuration files.
 
-The command lines are constant. Paths and contents go through standard input, so that other users of the host cannot see
-them.
+`HostFiles` reads the SDK's configuration and holds the temporary files of one cloudhsm-cli session, such as token
+files. Its command lines are constant. Paths and contents go through standard input, so that other users of the host
+cannot see them.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class HostFiles:
         self._host = host
         self._clock = clock
         self._folder = ""
-        self._number = 0
+        self._file_count = 0
 
     def read(self, path: str) -> str:
         """Read a file.
@@ -59,7 +60,7 @@ class HostFiles:
     def _output(self, command: tuple[str, ...], path: str, *other_paths: str) -> str:
         run = self.run(command, "".join(f"{line}\n" for line in (path, *other_paths)).encode())
         if run.status:
-            raise _unreadable(self._host.name, path, run.stderr.decode(errors="replace"))
+            raise _read_error(self._host.name, path, run.stderr.decode(errors="replace"))
         return run.stdout.decode(errors="replace")
 
     def put(self, content: str | bytes) -> str:
@@ -77,17 +78,17 @@ class HostFiles:
         data = content.encode() if isinstance(content, str) else content
         run = self.run(_WRITE, f"{path}\n".encode() + data)
         if run.status:
-            raise Unreachable(f"{self._host.name}: {path}", _complaint(run), _FULL_OR_READ_ONLY)
+            raise Unreachable(f"{self._host.name}: {path}", _stderr_text(run), _FULL_OR_READ_ONLY)
 
     def fresh(self) -> str:
-        """Return the path of a new temporary file."""
+        """Return an unused path in the temporary folder; the file itself is not created."""
         if not self._folder:
             run = self.run(_MAKE_FOLDER, b"")
             if run.status:
-                raise Unreachable(f"no temporary folder on {self._host.name}", _complaint(run), _FULL_OR_READ_ONLY)
+                raise Unreachable(f"no temporary folder on {self._host.name}", _stderr_text(run), _FULL_OR_READ_ONLY)
             self._folder = run.stdout.decode().strip()
-        self._number += 1
-        return f"{self._folder}/{self._number}"
+        self._file_count += 1
+        return f"{self._folder}/{self._file_count}"
 
     def run(self, command: tuple[str, ...], stdin: bytes) -> CommandResult:
         """Run a constant command."""
@@ -114,14 +115,13 @@ def check_no_sdk3(files: HostFiles, host: str, folder: str) -> None:
 
 
 def parse_configuration(path: str, text: str) -> ClientConfiguration:
-    """Parse the configuration of a component. Unknown members are ignored.
+    """Parse the configuration file of an SDK component, ignoring unknown members.
 
-    Raises:
-        DamagedConfiguration: it is not JSON as the configure tool writes it.
+    Raises DamagedConfiguration, which names `path`, if it is not JSON as the configure tool writes it.
     """
     try:
         raw = json_document(text)
-        clusters = tuple(_cluster(entry["cluster"]) for entry in raw["clusters"])
+        clusters = tuple(_parse_cluster(entry["cluster"]) for entry in raw["clusters"])
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise DamagedConfiguration(path, f"not a valid configuration file: {reading_fault(error)}") from error
     modes = [_retry_mode(raw), *(_retry_mode(entry["cluster"]) for entry in raw["clusters"])]
@@ -138,7 +138,7 @@ def without_availability_check(path: str, text: str) -> str:
 
 
 def without_ca_file(path: str, text: str) -> str:
-    """Return the text of a configuration whose CA file does not exist; raises as `parse_configuration` does."""
+    """Return a configuration's text, changed to name a missing CA file; raises as `parse_configuration` does."""
     parse_configuration(path, text)
     document = json_document(text)
     for entry in document["clusters"]:
@@ -146,7 +146,7 @@ def without_ca_file(path: str, text: str) -> str:
     return json.dumps(document)
 
 
-def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
+def _parse_cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
     servers = [server for server in raw.get("servers", []) if server.get("enable", True)]
     options = raw.get("options", {})
     return ConfiguredCluster(
@@ -167,11 +167,11 @@ def _retry_mode(raw: Mapping[str, Any]) -> str:
     return mode if isinstance(mode, str) else ""
 
 
-def _complaint(run: CommandResult) -> str:
+def _stderr_text(run: CommandResult) -> str:
     return printable(run.stderr.decode(errors="replace").strip())
 
 
-def _unreadable(host: str, path: str, stderr: str) -> HsmctlError:
+def _read_error(host: str, path: str, stderr: str) -> HsmctlError:
     if "ermission denied" in stderr:
         return Denied(f"{host}: {path}", "this user cannot read it", "log in as a user who can use the CloudHSM client")
     why = stderr.strip() or "it cannot be read"

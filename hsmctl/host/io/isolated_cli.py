@@ -1,6 +1,8 @@
-"""cloudhsm-cli in namespaces of a client host, in which it reaches one HSM only.
+"""Runs cloudhsm-cli on a client host so that it reaches only one HSM of a cluster.
 
-A change on one HSM would make the HSMs differ, so the session can only log in, and list keys and users.
+The Client SDK always talks to the whole cluster. To compare HSMs, the script `one_hsm` starts cloudhsm-cli in Linux
+namespaces from which only one HSM's address is reachable. A change on one HSM would make the HSMs differ, so the
+resulting `ReadingSession` can only log in, and list keys and users.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ from hsmctl.host.rules.user import HsmUser
 from hsmctl.token.login import Login
 
 _GRACE_SECONDS = 5
-_MOST_SECONDS = 86_400
+_MAX_SECONDS = 86_400
 _PROGRAM = ("python3", "-I", "-S", "-c", Path(one_hsm.__file__).read_text(encoding="utf-8"))
 
 
@@ -61,11 +63,10 @@ class IsolatedCli:
 
     @contextmanager
     def open(self, name: str, address: str, deadline: float) -> Iterator[ReadingSession]:
-        """Start it for the HSM with this name and address, or for the whole cluster if they are empty.
+        """Start cloudhsm-cli for the HSM with this name and address, or for the whole cluster if they are empty.
 
-        Raises:
-            Denied: the host does not allow namespaces.
-            HsmctlError: cloudhsm-cli did not start, or did not connect to the address.
+        Raises Denied if the host does not allow namespaces, and another HsmctlError if cloudhsm-cli did not start or
+        did not connect to the address.
         """
         with ExitStack() as stack:
             channel, serials = self._start(address, deadline, stack)
@@ -73,11 +74,14 @@ class IsolatedCli:
             yield ReadingSession(serials, session, lambda login: self._log_in(session, login, name))
 
     def _start(self, address: str, deadline: float, stack: ExitStack) -> tuple[CliChannel, tuple[str, ...]]:
-        """Start it, with sudo if the host allows namespaces only to root, and read the serial numbers of its HSMs."""
+        """Start cloudhsm-cli, and return its channel and the serial numbers of the HSMs that it lists.
+
+        If only root may create namespaces and the client's settings allow sudo, the start is repeated with sudo.
+        """
         host, _, entry = self._client
         now = self._clock.monotonic()
         sudo = self._sudo
-        seconds = min(ceil(max(0.0, deadline - now)) + _GRACE_SECONDS, _MOST_SECONDS)
+        seconds = min(ceil(max(0.0, deadline - now)) + _GRACE_SECONDS, _MAX_SECONDS)
         arguments = (address, f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg", self._cluster_id, str(seconds))
         program = _IsolatedProgram(
             host=host,
@@ -127,14 +131,13 @@ class ReadingSession:
         self._session = session
 
     def users(self) -> tuple[HsmUser, ...]:
-        """All users; this needs no login."""
+        """List all users, which needs no login."""
         return read.users(self._session.ask("user list"))
 
     def keys(self, only: Mapping[str, str] | None = None, *, verbose: bool = True) -> tuple[ReportedKey, ...]:
-        """The token keys that the user can see.
+        """List the token keys that the user can see; `only` filters by cloudhsm-cli's attribute names.
 
-        Raises:
-            Unreachable: the listing is incomplete.
+        Raises Unreachable if the listing is incomplete.
         """
         keys, total = self._session.keys(only, verbose=verbose)
         if total is not None and total != len(keys):
@@ -156,7 +159,7 @@ class _IsolatedProgram:
     """When all commands must have answered."""
     has_started: bool = False
     cluster_option: tuple[str, ...] = ()
-    """Its configuration has one cluster."""
+    """Always empty, because the isolated configuration has only one cluster."""
 
     def start_interactive(self) -> Terminal:
         """Start the interactive mode in a terminal."""

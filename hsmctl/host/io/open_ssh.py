@@ -1,4 +1,9 @@
-"""OpenSSH's own `ssh` as the way to a host, where only it can log in: with Kerberos, a keychain or a second factor."""
+"""Builds commands that reach a client host through the system's OpenSSH instead of paramiko.
+
+`HostConnections` falls back to them where only OpenSSH can log in: with Kerberos, a keychain or a second factor. hsmctl
+never lets ssh prompt. If a login needs input, the operator opens a control master connection once, and hsmctl reuses
+it.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +44,7 @@ def has_control_master(address: SshAddress, config: Path | None, deadline: float
 
 
 def exec_hint(client: str, address: SshAddress, config: Path | None) -> str:
-    """Return how to log in with `ssh` once, and the `exec` setting that uses that login."""
+    """Return a hint on how to open a control master with `ssh`, and set the client's `exec` to use it."""
     words = ("-S", _CONTROL_PATH, *destination(address, config))
-    says = f"if ssh can log in, run {shlex.join(('ssh', '-fNM', *words))}, then: "
-    return says + set_client(client, exec=shlex.join(("ssh", "-T", *words)))
+    advice = f"if ssh can log in, run {shlex.join(('ssh', '-fNM', *words))}, then: "
+    return advice + set_client(client, exec=shlex.join(("ssh", "-T", *words)))

@@ -1,6 +1,7 @@
-"""One connection to a client host for all that a command does there, at the same time or one after the other.
+"""Shares one connection to each client host among everything that an hsmctl command does there.
 
-The connection stays open while anybody uses it, and for a short time afterwards. One that has failed gets no new users.
+`HostConnections` gives each caller a `HostLease`, which works like a host of its own. The connection stays open while
+any lease is open, and for a short time afterwards. A connection that has failed is not leased again.
 """
 
 from __future__ import annotations
@@ -33,7 +34,10 @@ class SharedHosts:
         self._connections: dict[str, _CountedConnection] = {}
 
     def lease(self, name: str, connect: Connect, deadline: float) -> HostLease:
-        """Use the host's open connection, or make it with `connect`."""
+        """Lease the host's open connection, or open one with `connect`.
+
+        If an attempt to connect has just failed after a long wait, its error is raised again at once.
+        """
         with self._lock:
             connection = self._connections.get(name)
             if connection and (error := connection.recent_silence()):
@@ -49,7 +53,7 @@ class SharedHosts:
 
 
 class _CountedConnection:
-    """A connection and the number of its users; whoever creates it is the first."""
+    """A connection with a count of its leases ("users"), which starts at one for its creator."""
 
     def __init__(self, name: str, idle_seconds: float) -> None:
         self.reusable = True
@@ -65,13 +69,13 @@ class _CountedConnection:
         self._dead_until = 0.0
 
     def recent_silence(self) -> HsmctlError | None:
-        """The error of an attempt to connect that has just ended after a long wait."""
+        """Return the error of a connection attempt that has just failed after a long wait, or None."""
         if time.monotonic() < self._dead_until:
             return self._error
         return None
 
     def host(self, connect: Connect, deadline: float) -> SshHost | ExecHost:
-        """The connected host. The first user connects; those who wait for it get its error."""
+        """Return the connected host. The first caller connects, and the others share its result or error."""
         if not self._connecting.acquire(timeout=max(0.0, deadline - time.monotonic())):
             raise timed_out(f"no answer from {self._name}", fix="check the connection to it")
         began = time.monotonic()
@@ -104,7 +108,7 @@ class _CountedConnection:
             return True
 
     def remove_user(self) -> None:
-        """After the last user, close the connection when its idle time is over."""
+        """Count one user less. After the last, close the connection once its idle time has passed."""
         with self._counting:
             self._users -= 1
             if self._users == 0 and self.reusable and self._idle_seconds and threading.main_thread().is_alive():
@@ -141,12 +145,12 @@ class HostLease:
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command."""
-        with self._noting_failure():
+        with self._retire_on_failure():
             return self._host.run(command, stdin, deadline)
 
     def open_stream(self, address: str, port: int, deadline: float) -> ByteStream | ConnectionFailure:
         """Open a TCP connection from the host. If it cannot be opened, return the reason."""
-        with self._noting_failure():
+        with self._retire_on_failure():
             stream = self._host.open_stream(address, port, deadline)
         if not isinstance(stream, ConnectionFailure):
             self._started.callback(stream.close)
@@ -154,24 +158,24 @@ class HostLease:
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
         """Start a program in a terminal."""
-        with self._noting_failure():
+        with self._retire_on_failure():
             return self._started.enter_context(closing(self._host.open_terminal(command, deadline)))
 
     def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
         """Start a program."""
-        with self._noting_failure():
+        with self._retire_on_failure():
             return self._started.enter_context(closing(self._host.open_process(command, deadline)))
 
     def retire(self) -> None:
-        """Give later users a new connection, because an answer did not come."""
+        """Mark the connection as failed, so that later callers get a new one."""
         self._connection.reusable = False
 
     def close(self) -> None:
-        """End its programs, and leave the connection to others. It can be called again."""
+        """End the programs of this lease and release the connection. It can be called again."""
         self._started.close()
 
     @contextmanager
-    def _noting_failure(self) -> Iterator[None]:
+    def _retire_on_failure(self) -> Iterator[None]:
         try:
             yield
         except Unreachable:

@@ -1,4 +1,8 @@
-"""Finds the name under which an SSH configuration knows a machine. `ssh -G` cannot list names, so the file is read."""
+"""Finds the alias under which the user's SSH configuration knows a machine.
+
+Given a machine's DNS names and addresses, this returns what to pass to `ssh`, so that the user's settings for that
+machine apply. `ssh -G` cannot list aliases, so the `Host`, `HostName` and `Include` lines are read from the file.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ _DEEPEST_INCLUDE = 4
 
 
 class SshAliases:
-    """The `Host` lines of a configuration; None is the user's. One that cannot be read has none."""
+    """The `Host` entries of an SSH configuration file, by default the user's. An unreadable file has none."""
 
     def __init__(self, config: Path | None) -> None:
         self._hostnames: dict[str, str] = {}
@@ -33,7 +37,7 @@ class SshAliases:
                     self._hostnames[pattern] = words[0] if keyword == "hostname" else ""
 
     def name_of(self, names: Sequence[str]) -> str:
-        """What to give to ssh for the machine with these names and addresses; empty if none of them is configured."""
+        """Return the name to give ssh for a machine with these names and addresses; empty if none is configured."""
         for alias, hostname in self._hostnames.items():
             if hostname in names and not {"*", "?"} & set(alias):
                 return alias
@@ -41,7 +45,10 @@ class SshAliases:
 
 
 def overlooked_config() -> Path | None:
-    """The configuration in HOME, if ssh does not read it: it takes the home folder from the user database."""
+    """Return $HOME/.ssh/config if ssh would not read it, and otherwise None.
+
+    ssh takes the home folder from the user database, which can differ from $HOME.
+    """
     config = Path.home() / ".ssh" / "config"
     with suppress(KeyError):
         if Path(pwd.getpwuid(os.getuid()).pw_dir) != Path.home() and os.access(config, os.R_OK):
@@ -50,6 +57,7 @@ def overlooked_config() -> Path | None:
 
 
 def _settings(file: Path, depth: int) -> Iterator[tuple[str, list[str]]]:
+    """Yield the keyword and values of each Host and HostName line, following Include up to `depth` levels."""
     try:
         text = decoded(read_bytes(file), str(file), strict=False)
     except (OSError, UsageError):

@@ -1,6 +1,8 @@
-"""OpenSSH certificates: a public key with names and a validity, signed by an authority (PROTOCOL.certkeys).
+"""Parses and checks OpenSSH certificates for hsmctl's built-in SSH client.
 
-paramiko carries certificates but does not check them. Host certificates are checked here as ssh(1) does.
+A certificate is a public key with names and a validity period, signed by an authority (PROTOCOL.certkeys). paramiko
+transports certificates but does not check them, so host certificates are checked here as ssh(1) does. A `blob` is a key
+or certificate in the SSH wire format.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ def type_of(blob: bytes) -> str:
 
 
 def parsed(blob: bytes) -> SSHCertificate | None:
-    """The certificate; None if it is a plain key, or cannot be read."""
+    """Parse a certificate; None if the blob is a plain key or cannot be read."""
     if not type_of(blob).endswith(SUFFIX):
         return None
     try:
@@ -45,7 +47,7 @@ def parsed(blob: bytes) -> SSHCertificate | None:
 
 
 def plain_key(blob: bytes) -> bytes:
-    """The key without its certificate; empty if the certificate cannot be read."""
+    """Return the public key in a certificate, or a plain key unchanged; empty if it cannot be read."""
     if not type_of(blob).endswith(SUFFIX):
         return blob
     certificate = parsed(blob)
@@ -55,12 +57,12 @@ def plain_key(blob: bytes) -> bytes:
 
 
 def authority(certificate: SSHCertificate) -> bytes:
-    """The public key of the authority that signed it."""
+    """Return the public key of the authority that signed the certificate."""
     return _blob(certificate.signature_key())
 
 
 def expired(certificate: SSHCertificate) -> str:
-    """When the certificate became invalid, or becomes valid; empty if it is valid now."""
+    """Return why the certificate is not valid now (expired, or not yet valid); empty if it is valid."""
     now = time.time()
     if now >= certificate.valid_before:
         return f"expired {_time_text(certificate.valid_before)}"
@@ -70,7 +72,7 @@ def expired(certificate: SSHCertificate) -> str:
 
 
 def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
-    """Why a certificate does not prove that a host has this name; empty if it does."""
+    """Return why a certificate does not prove that a host has this name; empty if it does."""
     try:
         certificate.verify_cert_signature()
     except (InvalidSignature, UnsupportedAlgorithm, ValueError):
@@ -88,7 +90,10 @@ def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
 
 
 def _signed_with_sha1(certificate: SSHCertificate, blob: bytes) -> bool:
-    """Whether an RSA authority used SHA-1, which OpenSSH refuses since 8.2. The signature ends the certificate."""
+    """Return whether an RSA authority signed with SHA-1, which OpenSSH refuses since 8.2.
+
+    The algorithm's name stands just before the signature, which is the last field of the certificate.
+    """
     key = certificate.signature_key()
     if not isinstance(key, RSAPublicKey):
         return False

@@ -1,7 +1,11 @@
-"""The SSH settings for one host, from OpenSSH's client configuration through `ssh -G`.
+"""Resolves the SSH settings for one host from OpenSSH's client configuration, by running `ssh -G`.
+
+hsmctl connects with paramiko, and uses the resulting `SshSettings` so that the user's aliases, keys and jump hosts work
+as they do for ssh. "Tokens" here are the %-placeholders of ssh_config(5). StrictHostKeyChecking is ignored: hsmctl
+always checks host keys.
 
 Without an ssh program, paramiko's parser reads the file. It ignores Include and treats unknown Match keywords as true,
-so files with these keywords are refused. StrictHostKeyChecking is ignored: hsmctl always checks host keys.
+so files with these keywords are refused.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ HINT = "check the SSH configuration: ssh -G HOST"
 
 
 def tokens(host: str, hostname: str, port: int, user: str, alias: str, jump_host: str) -> dict[str, str]:
-    """The values of the tokens (ssh_config(5), TOKENS)."""
+    """Return the values of the %-tokens by their letters (ssh_config(5), TOKENS)."""
     local_name = socket.gethostname()
     connection = f"{local_name}{hostname}{port}{user}{jump_host}"
     return {
@@ -70,18 +74,18 @@ def path(value: str, values: Mapping[str, str]) -> str:
 def checked_name(host: str, name: str) -> str:
     """Refuse names with characters that a shell interprets, because ProxyCommand may contain them (CVE-2023-51385)."""
     if name.startswith("-") or re.search(r"""['`"$\\;&<>|(){}\s\x00-\x1f]""", name):
-        raise _not_allowed(host, name)
+        raise _invalid_name_error(host, name)
     return name
 
 
 def checked_user(host: str, user: str) -> str:
     r"""Refuse the user names that ssh(1) refuses. `DOMAIN\user`, `user@domain` and `HOST$` are allowed."""
     if re.search(r"""^-|['`";&<>|(){}\x00-\x1f\x7f]|\s-|\\$""", user):
-        raise _not_allowed(host, user)
+        raise _invalid_name_error(host, user)
     return user
 
 
-def _not_allowed(host: str, name: str) -> UsageError:
+def _invalid_name_error(host: str, name: str) -> UsageError:
     return UsageError(
         f"no SSH settings for {host}", f"{name!r} contains characters that are not allowed in a name", HINT
     )
@@ -102,7 +106,7 @@ class SshAddress:
 
 
 def destination(address: SshAddress, config: Path | None) -> list[str]:
-    """The last arguments of `ssh` for a host."""
+    """Return the final arguments of an `ssh` command line for a host: file, user, port and name."""
     words = []
     if config:
         words += ["-F", str(config)]
@@ -120,6 +124,7 @@ class SshSettings:
     """The settings for connecting to one host."""
 
     alias: str
+    """The host as the user named it."""
     hostname: str
     port: int
     user: str
@@ -129,7 +134,7 @@ class SshSettings:
     identity_agent: str
     """The path of the SSH agent's socket; empty if there is none."""
     known_hosts: tuple[Path, ...]
-    """The files of the user and the system; without `none` and /dev/null, which keep no keys."""
+    """The user's and the system's known_hosts files, without `none` and /dev/null."""
     host_key_alias: str
     proxy_jump: tuple[SshAddress, ...]
     proxy_command: str
@@ -174,7 +179,7 @@ class SshConfig:
         return _settings(address, options, self._own_known_hosts)
 
     def _ask_ssh(self, address: SshAddress, deadline: float) -> _Options | None:
-        """The output of `ssh -G`; None if there is no ssh program, or it refuses a user id without a name."""
+        """Run `ssh -G` and parse its output; None if ssh is missing, or refuses a user id that has no name."""
         # ControlPath is the only way to ask for the value of %C.
         command = [self._program, "-G", "-o", "ControlPath=%C", *destination(address, self._file)]
         try:
@@ -201,7 +206,7 @@ class SshConfig:
         return _parse_options(run.stdout)
 
     def _parse(self, address: SshAddress) -> _Options:
-        """The configuration as paramiko reads it, in the form of `ssh -G`."""
+        """Read the configuration with paramiko, and return it in the form of `ssh -G`."""
         import paramiko
 
         text = _read_or_empty(self._file or Path.home() / ".ssh" / "config")
@@ -239,7 +244,7 @@ def _parse_options(lines: str) -> _Options:
 
 
 def _as_texts(value: object) -> tuple[str, ...]:
-    """One value of paramiko's, which is a list if the keyword can be repeated."""
+    """Convert one of paramiko's values, which is a list for a repeatable keyword, to a tuple of strings."""
     if isinstance(value, list):
         return tuple(map(str, value))
     return (str(value),)
@@ -263,11 +268,11 @@ def _settings(address: SshAddress, options: _Options, own_known_hosts: Path | No
     host = checked_name(address.host, address.host)
     hostname = checked_name(host, _first_value(options, "hostname", host))
     user = checked_user(host, _first_value(options, "user") or getpass.getuser())
-    port = _port(host, _first_value(options, "port", "22"))
-    jumps = _jumps(_first_value(options, "proxyjump", "none"))
+    port = _parse_port(host, _first_value(options, "port", "22"))
+    jumps = _parse_jump_hosts(_first_value(options, "proxyjump", "none"))
     alias = _first_value(options, "hostkeyalias")
-    values = _tokens(options, host, hostname, port, user, alias, jumps)
-    user_key_files = _key_files(_first_value(options, "userknownhostsfile"), values)
+    values = _token_values(options, host, hostname, port, user, alias, jumps)
+    user_key_files = _known_hosts_files(_first_value(options, "userknownhostsfile"), values)
     timeout = _first_value(options, "connecttimeout", "none")
     connect_timeout = float(timeout) if timeout.isdecimal() else None
     known_hosts_command = _first_value(options, "knownhostscommand", "none")
@@ -281,8 +286,8 @@ def _settings(address: SshAddress, options: _Options, own_known_hosts: Path | No
         identity_files=_files(options.get("identityfile", ()), values),
         certificate_files=_files(options.get("certificatefile", ()), values),
         identities_only=_first_value(options, "identitiesonly") == "yes",
-        identity_agent=_agent(_first_value(options, "identityagent", "SSH_AUTH_SOCK"), values),
-        known_hosts=user_key_files + _key_files(_first_value(options, "globalknownhostsfile"), values),
+        identity_agent=_agent_socket(_first_value(options, "identityagent", "SSH_AUTH_SOCK"), values),
+        known_hosts=user_key_files + _known_hosts_files(_first_value(options, "globalknownhostsfile"), values),
         host_key_alias=alias,
         proxy_jump=jumps,
         proxy_command=_command(_first_value(options, "proxycommand", "none"), values),
@@ -294,10 +299,10 @@ def _settings(address: SshAddress, options: _Options, own_known_hosts: Path | No
     )
 
 
-def _tokens(
+def _token_values(
     options: _Options, host: str, hostname: str, port: int, user: str, alias: str, jumps: tuple[SshAddress, ...]
 ) -> Mapping[str, str]:
-    """The values of the %-tokens. ssh itself says what %C is, because its releases compute it differently."""
+    """Return the values of the %-tokens. %C is taken from ssh, because its releases compute it differently."""
     last_jump_host = jumps[-1].host if jumps else ""
     values = tokens(host, hostname, port, user, alias, last_jump_host)
     connection_hash = _first_value(options, "controlpath")
@@ -306,12 +311,12 @@ def _tokens(
     return values
 
 
-def _key_files(value: str, values: Mapping[str, str]) -> tuple[Path, ...]:
-    """The known_hosts files that keep keys."""
-    return tuple(file for file in _files(_paths(value), values) if file != Path(os.devnull))
+def _known_hosts_files(value: str, values: Mapping[str, str]) -> tuple[Path, ...]:
+    """Expand a list of known_hosts files, and leave out /dev/null."""
+    return tuple(file for file in _files(_split_paths(value), values) if file != Path(os.devnull))
 
 
-def _paths(value: str) -> list[str]:
+def _split_paths(value: str) -> list[str]:
     """Split a list of paths. `ssh -G` prints no quotes, so a space separates paths only before one of `/~$%`."""
     return re.split(r" +(?=[/~$%])", value)
 
@@ -320,7 +325,7 @@ def _files(names: Iterable[str], values: Mapping[str, str]) -> tuple[Path, ...]:
     return tuple(Path(path(name, values)) for name in names if name not in ("", "none"))
 
 
-def _agent(value: str, values: Mapping[str, str]) -> str:
+def _agent_socket(value: str, values: Mapping[str, str]) -> str:
     """The path of the agent's socket (ssh_config(5), IdentityAgent)."""
     if value == "SSH_AUTH_SOCK":
         return os.environ.get("SSH_AUTH_SOCK", "")
@@ -338,23 +343,23 @@ def _command(value: str, values: Mapping[str, str]) -> str:
     return expanded(value, values)
 
 
-def _jumps(value: str) -> tuple[SshAddress, ...]:
+def _parse_jump_hosts(value: str) -> tuple[SshAddress, ...]:
     if value == "none":
         return ()
-    return tuple(map(_jump, value.split(",")))
+    return tuple(map(_parse_jump_host, value.split(",")))
 
 
-def _jump(word: str) -> SshAddress:
+def _parse_jump_host(word: str) -> SshAddress:
     """Parse `[user@]host[:port]`, with an IPv6 address in brackets, also as an ssh: URI."""
     parts = re.fullmatch(r"(?:ssh://)?(?:(.+)@)?(?:\[([^]]+)\]|([^:]+))(?::(\d+))?/?", word.strip())
     if parts is None:
         raise UsageError(f"ProxyJump {word}", "not of the form [user@]host[:port]", HINT)
     user, bracketed_host, bare_host, port_text = parts.groups()
-    port = _port(word, port_text) if port_text else None
+    port = _parse_port(word, port_text) if port_text else None
     return SshAddress(host=bracketed_host or bare_host, user=user or "", port=port)
 
 
-def _port(host: str, value: str) -> int:
+def _parse_port(host: str, value: str) -> int:
     if not value.isdecimal() or len(value) > 5 or not 0 < int(value) < 65536:
         raise UsageError(f"no SSH settings for {host}", f"{value} is not a port", HINT)
     return int(value)

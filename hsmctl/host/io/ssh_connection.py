@@ -1,7 +1,8 @@
-"""SSH connections through jump hosts: each hop is connected, checked and logged in to before the next.
+"""Opens logged-in SSH connections with paramiko: directly, through jump hosts or through a ProxyCommand.
 
-All hosts behind a jump host share one connection to it, and its error if it fails. The connection is closed when the
-last of them is closed. So twenty clients behind one bastion need one login there.
+`HostConnections` calls `SshRoutes.connect` for a client host. Each hop is connected, has its host key checked and is
+logged in to before the next. All hosts behind a jump host share one connection to it, and its error if it fails, so
+twenty clients behind one bastion need one login there. That connection is closed with the last of them.
 """
 
 from __future__ import annotations
@@ -56,14 +57,14 @@ class ProxyCommand:
         Raises:
             OSError: the shell cannot be run.
         """
-        self._complaints = tempfile.TemporaryFile()  # noqa: SIM115 (close() closes it)
+        self._stderr_file = tempfile.TemporaryFile()  # noqa: SIM115 (close() closes it)
         self.socket, program_end = socket.socketpair()
         with program_end:
             self._process = subprocess.Popen(  # noqa: S603 (OpenSSH runs the user's ProxyCommand the same way)
                 [*env_command, os.environ.get("SHELL") or "/bin/sh", "-c", f"exec {command}"],
                 stdin=program_end.fileno(),
                 stdout=program_end.fileno(),
-                stderr=self._complaints,
+                stderr=self._stderr_file,
                 process_group=0,
             )
         self.asked = False
@@ -72,14 +73,14 @@ class ProxyCommand:
 
     def complaint(self) -> str:
         """Return the last line on standard error so far."""
-        stderr = os.pread(self._complaints.fileno(), 64 * 1024, 0).decode(errors="backslashreplace")
+        stderr = os.pread(self._stderr_file.fileno(), 64 * 1024, 0).decode(errors="backslashreplace")
         return stderr.strip().rpartition("\n")[2]
 
     def close(self) -> None:
         """Stop the program in the background. It can be called again."""
-        if not self._complaints.closed:
+        if not self._stderr_file.closed:
             self.socket.close()
-            self._complaints.close()
+            self._stderr_file.close()
             if threading.main_thread().is_alive():
                 threading.Thread(target=self._reap, name=f"reap {self._process.pid}").start()
             else:  # the interpreter is exiting, and waits for no new thread
@@ -172,7 +173,7 @@ class SshRoutes:
         try:
             sock, proxy = self._socket(route, deadline, resources)
             resources.callback(sock.close)
-            with _as_unreachable(settings, proxy):
+            with _convert_connection_errors(settings, proxy):
                 transport = SshTransport(sock)
                 resources.callback(transport.close)
                 _handshake(transport, settings, deadline)
@@ -187,15 +188,15 @@ class SshRoutes:
     def _socket(self, route: _Route, deadline: float, resources: ExitStack) -> tuple[_Socket, ProxyCommand | None]:
         """Return the socket for the SSH protocol, and the program behind it if there is one."""
         settings = route[-1]
-        with _as_unreachable(settings, None):
+        with _convert_connection_errors(settings, None):
             if len(route) > 1:
                 jump_host = resources.enter_context(self._shared_connection(route[:-1], deadline))
-                return _through_jump_host(jump_host, settings, deadline), None
+                return _open_through_jump_host(jump_host, settings, deadline), None
             if settings.proxy_command:
                 proxy = ProxyCommand(settings.proxy_command, self.env_command)
                 resources.callback(proxy.close)
                 return proxy.socket, proxy
-            return _tcp(settings, deadline), None
+            return _open_tcp(settings, deadline), None
 
     @contextmanager
     def _shared_connection(self, route: _Route, deadline: float) -> Iterator[SshTransport]:
@@ -248,7 +249,7 @@ class _SharedConnection:
             self._outcome.value.close()
 
 
-def _tcp(settings: SshSettings, deadline: float) -> socket.socket:
+def _open_tcp(settings: SshSettings, deadline: float) -> socket.socket:
     """Open the TCP connection to the first hop."""
     seconds = min(settings.connect_timeout or CONNECT_SECONDS, deadline - time.monotonic())
     sock = socket.create_connection((settings.hostname, settings.port), timeout=max(0.001, seconds))
@@ -256,7 +257,7 @@ def _tcp(settings: SshSettings, deadline: float) -> socket.socket:
     return sock
 
 
-def _through_jump_host(jump_host: SshTransport, settings: SshSettings, deadline: float) -> paramiko.Channel:
+def _open_through_jump_host(jump_host: SshTransport, settings: SshSettings, deadline: float) -> paramiko.Channel:
     """Open the connection to the next hop, through the one before it."""
     seconds = settings.connect_timeout or CONNECT_SECONDS
     channel = jump_host.open_tcp(settings.hostname, settings.port, min(deadline, time.monotonic() + seconds))
@@ -291,7 +292,7 @@ def _handshake(transport: SshTransport, settings: SshSettings, deadline: float) 
 
 
 @contextmanager
-def _as_unreachable(settings: SshSettings, proxy: ProxyCommand | None) -> Iterator[None]:
+def _convert_connection_errors(settings: SshSettings, proxy: ProxyCommand | None) -> Iterator[None]:
     """Turn connection errors into Unreachable."""
     try:
         yield
@@ -301,8 +302,8 @@ def _as_unreachable(settings: SshSettings, proxy: ProxyCommand | None) -> Iterat
             raise NeedsOpenSsh(what, "its ProxyCommand asks for input at the terminal") from error
         if isinstance(error, IncompatiblePeer):
             raise NeedsOpenSsh(what, reason(error)) from error
-        complaint = proxy.complaint() if proxy else ""
-        why = complaint or getattr(error, "strerror", None) or str(error) or type(error).__name__
+        proxy_error = proxy.complaint() if proxy else ""
+        why = proxy_error or getattr(error, "strerror", None) or str(error) or type(error).__name__
         if proxy:
             raise ProxyFailed(what, why, _hint(settings)) from error
         raise HostDown(what, why, _hint(settings)) from error

@@ -1,6 +1,7 @@
-"""A client host over SSH: commands, programs in a terminal, and TCP connections from the host.
+"""A client host over SSH: runs commands and programs in a terminal, and opens TCP connections from there.
 
-Some calls of paramiko have no time-out; here every call ends at the deadline. Sent data is never logged, and command
+`SshHost` implements `ClientHost` on a logged-in paramiko connection, and runs its commands through `framed_shell.py`.
+Some calls of paramiko have no timeout; here every call ends at the deadline. Sent data is never logged, and command
 lines are constant, because other users of the host can see them.
 """
 
@@ -36,7 +37,12 @@ class SshHost:
     def __init__(
         self, name: str, ssh_command: str, connection: SshConnection, connect: Callable[[float], SshConnection]
     ) -> None:
-        """`ssh_command` is how the user logs in, for hints; `connect` opens another connection before a deadline."""
+        """Wrap a logged-in connection.
+
+        Args:
+            ssh_command: The command with which the user would log in, for hints in errors.
+            connect: Opens another connection before a deadline.
+        """
         self.name = name
         self.round_trip = 0.0
         self._ssh_command = ssh_command
@@ -48,7 +54,7 @@ class SshHost:
         self._shells = FramedShells(name, partial(self._start, "sh"), no_shell_fix, terminal_fix, runs_in_terminal=True)
 
     def measure_round_trip(self, deadline: float) -> None:
-        """Set `round_trip`, which takes three of them. A lost connection is reported by its next use."""
+        """Set `round_trip` to the best of three measurements. A lost connection is reported by its next use."""
         with suppress(paramiko.SSHException, OSError, EOFError):
             self.round_trip = self._connections[-1].transport.measure_round_trip(deadline)
 
@@ -61,20 +67,18 @@ class SshHost:
         try:
             channel = self._connections[-1].transport.open_tcp(address, port, deadline)
         except paramiko.SSHException as error:
-            raise self._lost(reason(error)) from error
+            raise self._connection_lost_error(reason(error)) from error
         if isinstance(channel, ConnectionFailure):
             return channel
         return SshStream(channel)
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
-        """Start a program in a terminal that a program of the host makes, or else in one of sshd.
+        """Start a program in a terminal, created by python3 or `script` on the host if possible, or else by sshd.
 
-        An sshd that fails to make a terminal ends the whole connection, with all that runs on it. The command line
-        must be constant.
+        sshd is the second choice, because it ends the whole connection if it fails to create a terminal. The command
+        line must be constant.
 
-        Raises:
-            Unreachable: the host gives no shell.
-            UsageError: it gives no terminal, and has no program that makes one.
+        Raises Unreachable if the host gives no shell, and UsageError if no terminal can be had.
         """
         if not self._shells.makes_terminals(deadline):
             with suppress(_TerminalRefusedError):
@@ -97,7 +101,7 @@ class SshHost:
             connection.close()
 
     def _start(self, line: str, deadline: float, *, in_terminal: bool = False) -> SshSession:
-        """Give a line to the login shell, in a new session."""
+        """Open a new SSH session, and have the login shell run this command line."""
         channel = self._open_channel(deadline)
         with closing_at(deadline, channel):
             if in_terminal:
@@ -107,7 +111,7 @@ class SshHost:
         return SshSession(channel)
 
     def _open_channel(self, deadline: float) -> paramiko.Channel:
-        """A session on any connection that has one left, or on a new connection."""
+        """Open a session on any connection that sshd allows another on, or else on a new connection."""
         for connection in tuple(self._connections):
             with suppress(paramiko.SSHException, OSError, EOFError):
                 return connection.transport.open_session(timeout=time_left(deadline))
@@ -118,20 +122,20 @@ class SshHost:
             why = "its sshd refuses every session (MaxSessions)"
             raise Unreachable(f"no shell on {self.name}", why, "raise MaxSessions in its sshd_config") from error
         except (paramiko.SSHException, OSError, EOFError) as error:
-            raise self._lost(reason(error)) from error
+            raise self._connection_lost_error(reason(error)) from error
 
     def _add_connection(self, deadline: float) -> SshConnection:
         if time.monotonic() >= deadline:
             raise timed_out(f"no answer from {self.name}", fix=self._connection_fix)
         if self._closed.is_set():
-            raise self._lost("it was closed")
+            raise self._connection_lost_error("it was closed")
         connection = self._connect(deadline)
         self._connections.append(connection)
         if self._closed.is_set():  # by another thread, meanwhile
             connection.close()
         return connection
 
-    def _lost(self, why: str) -> Unreachable:
+    def _connection_lost_error(self, why: str) -> Unreachable:
         return Unreachable(f"lost the connection to {self.name}", why, self._connection_fix)
 
     @property
@@ -179,15 +183,15 @@ class SshStream:
 
 
 class SshSession(SshStream):
-    """The standard input and output of what the login shell has started."""
+    """The standard input, output and error of a program that the login shell has started."""
 
     @property
     def running(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the program is still running."""
         return not (self._channel.closed or self._channel.eof_received)
 
     def take_errors(self) -> bytes:
-        """What has arrived on standard error since the last call."""
+        """Return what has arrived on standard error since the last call."""
         errors = b""
         while self._channel.recv_stderr_ready():
             errors += self._channel.recv_stderr(_CHUNK)

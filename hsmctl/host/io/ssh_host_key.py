@@ -1,9 +1,10 @@
-"""Checks the key that an SSH host has sent, or its certificate, against the known keys.
+"""Checks an SSH server's host key or certificate against known_hosts, for hsmctl's built-in SSH client.
 
+The handshake collects the matching lines from the files and from KnownHostsCommand, and then calls `check_host_key`.
 Nothing is added to a file: an unknown key is refused with its fingerprint and the command that adds it.
 
-paramiko's reader stops at the first @cert-authority or @revoked line or double space, ignores the rest of the file and
-never matches a wildcard, so it is not used.
+paramiko's reader is not used. It stops at the first @cert-authority or @revoked line or double space, ignores the rest
+of the file and never matches a wildcard.
 """
 
 from __future__ import annotations
@@ -59,16 +60,16 @@ class KnownHost:
     """@cert-authority, @revoked or empty."""
     key: HostKey
     exact: bool = True
-    """Whether it matches with the port; otherwise a different key on it means unknown, not changed."""
+    """Whether the line matches including the port. If not, a different key means unknown, not changed."""
 
     @property
     def place(self) -> str:
-        """Where the line is."""
+        """The file and line number, for messages."""
         return f"{self.file or 'KnownHostsCommand'}:{self.line}"
 
 
 def known_name(settings: SshSettings) -> str:
-    """The name of a host in known_hosts: its alias, or its name with the port unless that is 22."""
+    """Return a host's name in known_hosts: its HostKeyAlias, or its name with the port unless that is 22."""
     if settings.host_key_alias:
         return settings.host_key_alias.lower()
     name = settings.hostname.lower()
@@ -88,16 +89,16 @@ def known_lines(settings: SshSettings) -> tuple[KnownHost, ...]:
 
 
 def command_lines(settings: SshSettings, host_key: HostKey | None, deadline: float) -> tuple[KnownHost, ...]:
-    """The lines that KnownHostsCommand prints, before the host has sent a key and for that key (ssh_config(5)).
+    """Run KnownHostsCommand, if one is configured, and return the lines that match the host.
 
-    Raises:
-        UsageError: the command is not valid.
-        Denied: it failed, which ends the connection as for ssh(1).
-        Unreachable: it did not end before the deadline.
+    As in ssh_config(5), it is run before the handshake, with `host_key` None, and again for the key that the host sent.
+
+    Raises UsageError if the command is not valid, Denied if it fails (which also ends ssh's connection), and
+    Unreachable if it does not end before the deadline.
     """
     if not settings.known_hosts_command:
         return ()
-    command = _command(settings, host_key)
+    command = _known_hosts_command(settings, host_key)
     what = f"KnownHostsCommand of {settings.alias}"
     try:
         run = run_limited(command, _time_left(deadline))
@@ -114,7 +115,7 @@ def command_lines(settings: SshSettings, host_key: HostKey | None, deadline: flo
     return tuple(_matching(settings, run.stdout.decode(errors="replace"), None))
 
 
-def _command(settings: SshSettings, host_key: HostKey | None) -> list[str]:
+def _known_hosts_command(settings: SshSettings, host_key: HostKey | None) -> list[str]:
     """The words of KnownHostsCommand, with its own tokens."""
     tokens = {**settings.tokens, **_key_tokens(settings, host_key)}
     try:
@@ -183,8 +184,10 @@ def _matches(field: str, name: str) -> bool:
     """Whether the first field of a line matches the name: by its hash, or by a pattern that is not excluded."""
     if field.startswith("|1|"):
         return _matches_hash(field, name)
-    fitting = [pattern for pattern in field.lower().split(",") if _fits(pattern.removeprefix("!"), name)]
-    return bool(fitting) and not any(pattern.startswith("!") for pattern in fitting)
+    matching_patterns = [
+        pattern for pattern in field.lower().split(",") if _matches_pattern(pattern.removeprefix("!"), name)
+    ]
+    return bool(matching_patterns) and not any(pattern.startswith("!") for pattern in matching_patterns)
 
 
 def _matches_hash(field: str, name: str) -> bool:
@@ -196,16 +199,15 @@ def _matches_hash(field: str, name: str) -> bool:
     return hmac.compare_digest(hmac.digest(salt, name.encode(), "sha1"), digest)
 
 
-def _fits(pattern: str, name: str) -> bool:
+def _matches_pattern(pattern: str, name: str) -> bool:
     """Match a pattern of OpenSSH. It has only * and ?; brackets belong to a name with a port."""
     return fnmatchcase(name, pattern.replace("[", "[[]"))
 
 
 def check_host_key(settings: SshSettings, known_hosts: Sequence[KnownHost], host_key: HostKey) -> None:
-    """Check the key that a host has sent. As for ssh(1), a certificate that proves nothing leaves the plain key.
+    """Raise Denied if the key that a host has sent is revoked, unknown, or differs from the known one.
 
-    Raises:
-        Denied: the key is revoked, unknown, or differs from the known one.
+    As in ssh(1), if the host's certificate is not accepted, the plain key in it is checked instead.
     """
     certificate = parsed(host_key.certificate) if host_key.certificate else None
     signer = authority(certificate) if certificate else b""
@@ -254,7 +256,7 @@ def _check_changed(
 
 
 def _why_unknown(settings: SshSettings, known_hosts: Sequence[KnownHost], *, certified: bool) -> str:
-    """Why the known lines of a host do not match."""
+    """Return the end of the error message, which says why no known_hosts line accepts the key."""
     if any(line.marker == AUTHORITY for line in known_hosts):
         if certified:
             return "and another authority signed its certificate"

@@ -1,10 +1,11 @@
-"""Logs in to an SSH server with the user's keys, from the SSH agent and from the configured files.
+"""Logs hsmctl's built-in SSH client in with the user's keys, from the SSH agent and the configured files.
 
 Passwords, passphrases and agent forwarding are not supported: an encrypted key must be in the agent. paramiko offers
 every key of the agent until the server disconnects, so the order and number of attempts are controlled here.
 
-Vault, step-ca and Teleport put certificates there, some without the plain key. paramiko asks the agent to sign with the
-plain key, which such an agent does not have, and names RSA certificates incorrectly.
+Vault, step-ca and Teleport put certificates into the agent, some without the plain key. paramiko asks the agent to sign
+with the plain key, which such an agent does not have, and names RSA certificates incorrectly. `HeldKey` works around
+both.
 """
 
 from __future__ import annotations
@@ -42,11 +43,11 @@ _UNUSABLE = (ValueError, OSError, UnsupportedAlgorithm, paramiko.SSHException)
 
 
 class LoginRefused(Denied):
-    """The server accepts none of the logins that hsmctl has; OpenSSH may have another."""
+    """The server accepts none of hsmctl's keys or login methods; OpenSSH may have another."""
 
 
 class HeldKey(AgentKey):
-    """A key of the agent, alone or with a certificate."""
+    """A key that the SSH agent holds, with or without a certificate."""
 
     def __init__(self, agent: AgentSSH, blob: bytes, comment: str = "") -> None:
         super().__init__(agent, blob, comment)
@@ -57,7 +58,7 @@ class HeldKey(AgentKey):
             self.public_blob = PublicBlob(type_of(blob), blob)  # type: ignore[assignment] # the stubs know only None
 
     def asbytes(self) -> bytes:
-        """Return the key as the agent lists it, by which it also signs."""
+        """Return the key exactly as the agent lists it, which is how it must be named in a signing request."""
         return self.blob
 
     def with_certificate(self, certificate: bytes) -> HeldKey:
@@ -96,7 +97,7 @@ class UserAgent(AgentSSH):
 
 
 ATTEMPTS = 5
-"""One fewer than sshd's MaxAuthTries allows by default."""
+"""The maximum number of keys to offer: one fewer than sshd's default MaxAuthTries."""
 
 
 def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> None:
@@ -107,18 +108,18 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
         Unreachable: the server did not answer in time.
     """
     login_deadline = deadline_for_answer(deadline)
-    offers = _Offers(settings)
+    candidates = _KeyCandidates(settings)
     with closing(UserAgent(settings.identity_agent, login_deadline)) as agent:
-        for number, key in enumerate(offers.in_order(agent)):
+        for number, key in enumerate(candidates.in_order(agent)):
             if number == ATTEMPTS:
-                offers.left_out.append(
+                candidates.left_out.append(
                     f"hsmctl itself tries only {ATTEMPTS}: select one with IdentitiesOnly and IdentityFile"
                 )
                 break
             if _is_accepted(transport, settings, key, login_deadline):
                 return
-            offers.refused += 1
-    raise _refusal(transport, settings, offers.summary())
+            candidates.refused += 1
+    raise _refusal(transport, settings, candidates.summary())
 
 
 def _refusal(transport: SshTransport, settings: SshSettings, why: str) -> LoginRefused:
@@ -157,11 +158,12 @@ def _is_accepted(transport: SshTransport, settings: SshSettings, key: paramiko.P
 
 
 @dataclass
-class _Offers:
+class _KeyCandidates:
     """The keys to offer, and why others cannot be offered."""
 
     settings: SshSettings
     refused: int = 0
+    """How many keys the server has refused."""
     left_out: list[str] = field(default_factory=list)
     """The reason for each key that could not be offered."""
 
@@ -249,7 +251,7 @@ class _Offers:
         return [blob for blob in dict.fromkeys(map(_public_blob, files)) if type_of(blob).endswith(SUFFIX)]
 
     def _note_expired(self, blob: bytes) -> None:
-        """Name a certificate that is not valid now, because the server only says no."""
+        """Record a certificate that is not valid now, because the server gives no reason for a refusal."""
         certificate = parsed(blob)
         if certificate is None:
             return

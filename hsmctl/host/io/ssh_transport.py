@@ -1,9 +1,9 @@
-"""paramiko's Transport with the reason why a channel could not be opened.
+"""Extends paramiko's Transport for hsmctl: deadlines, keep-alives, and the reason why a channel failed.
 
-paramiko stores the error of a failed channel in one variable for the whole connection, so parallel channels get each
-other's errors. It also drops the server's message, which is the only way to distinguish refused from timed out. So two
-private methods are overridden. pyproject.toml therefore limits paramiko's version, and a test fails if the methods
-disappear.
+Probes of HSM ports open many TCP channels through a client host at once. paramiko stores the error of a failed channel
+in one variable for the whole connection, so parallel channels get each other's errors. It also drops the server's
+message, which is the only way to distinguish refused from timed out. So two private methods are overridden.
+pyproject.toml therefore limits paramiko's version, and a test fails if the methods disappear.
 """
 
 from __future__ import annotations
@@ -42,13 +42,16 @@ logging.getLogger("paramiko").setLevel(logging.CRITICAL)
 
 
 class _GreetingReader(Packetizer):
-    """Waits for the server's first line. After any other line, such as Session Manager's, paramiko waits only 2 s."""
+    """A packetizer that waits until a deadline for the server's SSH version line.
+
+    After any other line, such as Session Manager's greeting, paramiko itself would wait only 2 s.
+    """
 
     deadline = 0.0
     last_line = ""
-    """The last line that came before the server's."""
+    """The last other line that was read while the version line has not arrived, for error messages."""
     silent_since: float | None = None
-    """When the server last spoke, if it has not answered a keep-alive since."""
+    """When the server last sent something, if a keep-alive is unanswered; otherwise None."""
 
     def read_message(self) -> tuple[int, paramiko.Message]:
         """Read a message, which shows that the server is alive."""
@@ -89,7 +92,7 @@ class SshTransport(paramiko.Transport):
         """
         self._greeting.deadline = min(time.monotonic() + banner_seconds, deadline)
         self.handshake_timeout = time_left(deadline)
-        self._algorithms = tuple(_best_first(super().preferred_keys, known_hosts))
+        self._algorithms = tuple(_order_host_key_algorithms(super().preferred_keys, known_hosts))
         try:
             self.start_client(timeout=time_left(deadline))
         except paramiko.SSHException as error:
@@ -105,18 +108,18 @@ class SshTransport(paramiko.Transport):
         return HostKey(type_of(blob), blob, certificate)
 
     def keep_alive(self) -> None:
-        """Send keep-alives, and close the connection if the server leaves them unanswered for a whole silence.
+        """Start sending keep-alives, and close the connection if they stay unanswered for `patience()` seconds.
 
-        So a dead host is noticed even while a program on it may be silent for longer.
+        This detects a dead host even while a program on it is allowed to be silent for longer.
         """
         self._greeting.set_keepalive(_KEEPALIVE_SECONDS, partial(self._send_keepalive, patience()))
 
-    def _send_keepalive(self, silence: float) -> None:
-        """Runs on paramiko's thread. Its own keep-alives ask for no answer."""
+    def _send_keepalive(self, max_silence_seconds: float) -> None:
+        """Send a keep-alive that asks for a reply, unlike paramiko's own. This runs on paramiko's thread."""
         now = time.monotonic()
         if self._greeting.silent_since is None:
             self._greeting.silent_since = now - _KEEPALIVE_SECONDS
-        elif now - self._greeting.silent_since >= silence:
+        elif now - self._greeting.silent_since >= max_silence_seconds:
             raise paramiko.SSHException("the host has stopped answering")
         request = paramiko.Message()
         request.add_byte(cMSG_GLOBAL_REQUEST)
@@ -143,7 +146,7 @@ class SshTransport(paramiko.Transport):
         except paramiko.SSHException as error:  # the error may belong to another thread
             reason = self._reasons.pop(self._this_thread.number, None)
             if reason is not None:
-                return _meaning(*reason)
+                return _channel_failure(*reason)
             if not self.is_active():
                 raise paramiko.SSHException("the SSH connection ended") from error
             if time.monotonic() < deadline:
@@ -173,10 +176,10 @@ class SshTransport(paramiko.Transport):
 
     def _parse_channel_open_failure(self, message: paramiko.Message) -> None:
         """Store the server's error code and message by channel. Overrides paramiko's method."""
-        number = message.get_int()
+        channel_number = message.get_int()
         code = message.get_int()
-        sentence = message.get_text()
-        self._reasons[number] = code, sentence
+        server_message = message.get_text()
+        self._reasons[channel_number] = code, server_message
         message.rewind()
         super()._parse_channel_open_failure(message)  # type: ignore[misc]
 
@@ -187,18 +190,18 @@ class SshTransport(paramiko.Transport):
         return time.monotonic() - began
 
 
-def _meaning(code: int, sentence: str) -> ConnectionFailure:
+def _channel_failure(code: int, server_message: str) -> ConnectionFailure:
     """The meaning of a refused channel (RFC 4254, 5.1): a rule of sshd, or the error of connect(2) on the host."""
     if code == _PROHIBITED:
         return ConnectionFailure(
             ProbeAnswer.PROHIBITED, "the host's sshd does not allow forwarding to it (AllowTcpForwarding, PermitOpen)"
         )
-    if sentence == "open failed":  # OpenSSH's message if connect(2) fails at once
+    if server_message == "open failed":  # OpenSSH's message if connect(2) fails at once
         return ConnectionFailure(ProbeAnswer.UNREACHABLE, "the host has no route to it")
-    return closed(sentence)
+    return closed(server_message)
 
 
-def _best_first(algorithms: Sequence[str], known_hosts: Sequence[KnownHost]) -> Sequence[str]:
+def _order_host_key_algorithms(algorithms: Sequence[str], known_hosts: Sequence[KnownHost]) -> Sequence[str]:
     """The algorithms in the order to offer. A server sends the key type that the client prefers.
 
     So the types of known keys come first; if an authority is known, certificates come before plain keys.
@@ -227,7 +230,10 @@ def time_left(deadline: float) -> float:
 
 @contextmanager
 def closing_at(deadline: float, closable: paramiko.Transport | paramiko.Channel) -> Iterator[None]:
-    """Close it at the deadline. This ends calls of paramiko that have no time-out."""
+    """Close a transport or channel if the deadline passes inside the `with` block.
+
+    This interrupts calls of paramiko that have no timeout.
+    """
     timer = threading.Timer(time_left(deadline), closable.close)
     timer.start()
     try:

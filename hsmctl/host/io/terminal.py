@@ -1,8 +1,8 @@
-"""Programs in a pseudo-terminal, and how one is made on this machine.
+"""The interface of a program in a pseudo-terminal, and its implementation on this machine.
 
-cloudhsm-cli asks for passwords only in a terminal. Echo is turned off before the program starts, so that sent text is
-not printed. The terminal is wide, so that lines are not wrapped, and has the type `dumb`, so that there are few control
-sequences.
+cloudhsm-cli asks for passwords only in a terminal, so its interactive mode runs in one; `framed_shell.py` has the
+remote implementation. Echo is turned off before the program starts, so that sent text is not printed. The terminal is
+wide, so that lines are not wrapped, and has the type `dumb`, so that there are few control sequences.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from hsmctl.base.errors import Unreachable
 COLUMNS = 1000
 ROWS = 50
 KIND = "dumb"
+"""The value of TERM."""
 _CHUNK = 64 * 1024
 _END_SECONDS = 2.0
 _POLL_SECONDS = 0.1
@@ -108,6 +109,6 @@ def _prepare(slave: int) -> None:
 
 
 def timed_out() -> Unreachable:
-    """The error of a terminal without output."""
+    """Return the error for cloudhsm-cli printing nothing before the deadline."""
     fix = "check that the host reaches the HSMs: " + Command("net probe", cluster=SAME_CLUSTER)
     return time_limit.timed_out("no answer from cloudhsm-cli", fix=fix)

@@ -1,6 +1,8 @@
-"""The CA that a client trusts. A clone has the same, so it can only disprove that the client serves a cluster.
+"""Checks that the CA certificate on a client host is the one that issued a cluster's certificate.
 
-Private addresses repeat between VPCs, so an HSM of a cluster in another account or region can have the same address.
+hsmctl tells by the configured HSM addresses which cluster a host talks to. But private addresses repeat between VPCs,
+so a cluster in another account or region can have the same ones, and the CA exposes that. A matching CA proves nothing,
+because a clone of the cluster has the same.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from hsmctl.host.rules.skipped_hosts import WrongCa
 
 
 def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluster_id: str) -> str:
-    """Return the CA file that a configuration names for a cluster; empty if there is none or it cannot be read."""
+    """Return the text of the CA file that is configured for a cluster; empty if missing or unreadable."""
     entry = configuration.of(cluster_id)
     if entry is not None and entry.ca_file:
         with suppress(Conflict, Denied):
@@ -26,10 +28,10 @@ def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluste
 
 
 def check_trusted_ca(host: str, pem: str, cluster: Cluster) -> None:
-    """Refuse a client whose CA file has only certificates that did not issue the cluster's.
+    """Raise WrongCa if no certificate in the host's CA file, `pem`, issued the cluster's certificate.
 
-    Raises:
-        WrongCa: it cannot connect to the cluster, so whatever answers it is another one.
+    Such a host cannot connect to the cluster, so whatever answers it is another one. Missing or damaged certificates
+    pass.
     """
     if not pem or not cluster.certificates.cluster:
         return
@@ -37,10 +39,10 @@ def check_trusted_ca(host: str, pem: str, cluster: Cluster) -> None:
 
     try:
         authorities = x509.load_pem_x509_certificates(pem.encode())
-        issued = x509.load_pem_x509_certificate(cluster.certificates.cluster.encode())
+        cluster_certificate = x509.load_pem_x509_certificate(cluster.certificates.cluster.encode())
     except ValueError:  # the client reports a damaged file itself
         return
-    if not any(is_issued_by(issued, authority) for authority in authorities):
+    if not any(is_issued_by(cluster_certificate, authority) for authority in authorities):
         raise WrongCa(
             f"cannot read {cluster.cluster_id} through {host}",
             "its CA certificate is not the cluster's, so the file is wrong or the host serves another cluster",

@@ -1,4 +1,8 @@
-"""Gets pinned wheels on this machine: from a folder, or with pip as the operator has set it up."""
+"""Obtains the Python wheels that hsmctl sends to a client host for key operations.
+
+The host needs python-pkcs11 but may have no package index. So the wheels are read on this machine, from the folder of
+`--wheels` or through the operator's own pip setup. Each must have the SHA-256 hash that `rules/wheels.py` pins.
+"""
 
 from __future__ import annotations
 
@@ -20,26 +24,23 @@ from hsmctl.host.rules.wheels import Wheel, WheelSet
 
 
 def read_wheels(wheel_set: WheelSet, folder: Path) -> tuple[bytes, ...]:
-    """The contents of the wheels in a folder, each with its pinned hash.
+    """Return the contents of the wheels in a folder, after checking their hashes.
 
-    Raises:
-        UsageError: there is no such folder.
-        Conflict: it lacks a wheel.
+    Raises UsageError if there is no such folder, and Conflict if it lacks a wheel.
     """
     if not folder.is_dir():
-        raise UsageError(f"--wheels {folder}", "no such folder", _download_elsewhere(wheel_set))
+        raise UsageError(f"--wheels {folder}", "no such folder", _download_elsewhere_hint(wheel_set))
     return tuple(_read_wheel(wheel, wheel_set, folder) for wheel in wheel_set.wheels)
 
 
 def download_wheels(wheel_set: WheelSet) -> tuple[bytes, ...]:
-    """The contents of the wheels, each with its pinned hash. pip's own settings say where they come from.
+    """Download the wheels from wherever pip is configured to, and return their verified contents.
 
-    Raises:
-        Unreachable: there is no pip, or it failed.
+    Raises Unreachable if there is no pip, or it failed.
     """
     what = f"cannot download {wheel_set}"
-    fix = _download_elsewhere(wheel_set)
-    pip = _pip()
+    fix = _download_elsewhere_hint(wheel_set)
+    pip = _pip_command()
     if not pip:
         raise Unreachable(what, "this machine has no pip", fix)
     try:
@@ -60,8 +61,8 @@ def download_wheels(wheel_set: WheelSet) -> tuple[bytes, ...]:
         raise Unreachable(what, reason(error), fix) from error
 
 
-def _pip() -> tuple[str, ...]:
-    """The pip of hsmctl's environment; uv installs none there."""
+def _pip_command() -> tuple[str, ...]:
+    """Return the command for the pip of hsmctl's environment or, as uv installs none, from PATH; else empty."""
     if find_spec("pip"):
         return (sys.executable, "-P", "-m", "pip")
     program = shutil.which("pip3") or shutil.which("pip")
@@ -85,10 +86,10 @@ def _read_wheel(wheel: Wheel, wheel_set: WheelSet, folder: Path) -> bytes:
     if candidates:
         why = f"no wheel of that release has the SHA-256 {wheel.sha256}; they are for other hosts, or were changed"
     what = f"{folder} lacks {wheel} for Python {wheel_set.python} on {wheel_set.machine}"
-    raise Conflict(what, why, _download_elsewhere(wheel_set))
+    raise Conflict(what, why, _download_elsewhere_hint(wheel_set))
 
 
-def _download_elsewhere(wheel_set: WheelSet) -> str:
+def _download_elsewhere_hint(wheel_set: WheelSet) -> str:
     requirements = (wheel.requirement for wheel in wheel_set.wheels)
     download = shlex.join(("pip", "download", *wheel_set.pip_options, "--dest=wheels", *requirements))
     return f"add --wheels FOLDER, with the folder that this makes on a machine with a package index: {download}"

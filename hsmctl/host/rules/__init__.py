@@ -1,1 +1,4 @@
-"""Decisions and values of host: pure functions, standard library only."""
+"""The data types and rules for client hosts and cloudhsm-cli's answers, without any input or output.
+
+This package uses only the standard library.
+"""

@@ -1,4 +1,9 @@
-"""The shape of a JSON answer of cloudhsm-cli, and how it differs from what hsmctl reads (user guide, CLI reference)."""
+"""Compares the structure of cloudhsm-cli's JSON answers with what hsmctl expects.
+
+A `Shape` collects the members and types of all answers to one command. `differences` describes where they depart from
+`_EXPECTED`, which follows the user guide's CLI reference. `doctor` uses this to detect a release of cloudhsm-cli that
+hsmctl would misread.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,7 @@ _TYPE_NAMES: Mapping[type, str] = {
     bool: _BOOLEAN,
     type(None): "null",
 }
-_DEEPEST = 12
+_MAX_DEPTH = 12
 
 
 class Shape:
@@ -38,7 +43,7 @@ class Shape:
     def add(self, value: object, path: MemberPath = ()) -> None:
         """Add a JSON value, and everything in it."""
         self.types[path].add(_TYPE_NAMES[type(value)])
-        if len(path) >= _DEEPEST:
+        if len(path) >= _MAX_DEPTH:
             return
         if isinstance(value, str):
             self.texts[path].add(value)
@@ -61,7 +66,7 @@ class _Member:
 
     types: tuple[str, ...]
     words: tuple[str, ...] = ()
-    """The texts that it can have; empty if any text will do."""
+    """The allowed string values, in lower case; empty if any string is allowed."""
     is_optional: bool = False
 
 
@@ -134,9 +139,12 @@ _EXPECTED: Mapping[str, Mapping[str, _Member]] = {
 
 
 def differences(command: str, shape: Shape, *, with_optional: bool = False) -> Iterator[str]:
-    """Yield a sentence for each member that the successful answers of a command lack, or have in another form.
+    """Yield a sentence for each member that a command's successful answers lack or have in another form.
 
-    The sentences repeat nothing of the answers. Members that a healthy cluster can lack count only `with_optional`.
+    The sentences quote nothing from the answers.
+
+    Args:
+        with_optional: Also report missing members that a healthy cluster can lack.
     """
     members = _EXPECTED.get(command)
     if members is None:

@@ -1,8 +1,9 @@
-"""The catalogue of messages of cloudhsm-cli and Client SDK 5: meaning and next step.
+"""The catalogue of error messages of cloudhsm-cli and Client SDK 5, each with its meaning and next step.
 
-Each text is a fragment to search for, because releases change the words around it. An unknown message is passed on
-unchanged and without an explanation. Each entry names its page of the AWS CloudHSM user guide, or says who reported
-a message that AWS does not document.
+`as_error` turns the text of a failed command into one of hsmctl's errors, and `error_explanation.py` explains pasted
+text with the same entries. Each entry has a fragment to search for, because releases change the words around it. An
+unknown message is passed on unchanged and without an explanation. Each entry names its page of the AWS CloudHSM user
+guide, or says who reported a message that AWS does not document.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _REPORTED_FOR_5_18 = "reported by users of SDK 5.18, mainly in github.com/Radium
 
 
 class MessageSource(StrEnum):
-    """The program that prints it."""
+    """Where a message appears: in cloudhsm-cli's output or in the SDK's log."""
 
     CLI = "cloudhsm-cli"
     LOG = "sdk log"
@@ -36,6 +37,7 @@ class KnownMessage:
     error: type[HsmctlError]
     """The error that hsmctl raises when it receives this message."""
     means: str
+    """What the message means, in words for the operator."""
     next: str
     """The next step."""
     page: str
@@ -124,9 +126,9 @@ SDK_LOG_MESSAGES = (
 )
 
 
-_LONGEST = 300
+_MAX_MESSAGE_CHARACTERS = 300
 """How many characters of a message are passed on."""
-_LOG = "read the log on that host: /opt/cloudhsm/run/cloudhsm-cli.log*"
+_READ_LOG_HINT = "read the log on that host: /opt/cloudhsm/run/cloudhsm-cli.log*"
 
 ALREADY_IN_HSM = "Trust anchor is already installed in Hsm"
 """cloudhsm-cli prints this with error_code 1 although it added the anchor to the HSMs that lacked it.
@@ -350,13 +352,13 @@ _CLI_MESSAGES = (
 CATALOGUE = (*_CLI_MESSAGES, *SDK_LOG_MESSAGES)
 """Every known message. If two match, the more specific one comes first."""
 
-_ERRORS: Mapping[str, type[HsmctlError]] = {
+_USAGE_ERRORS: Mapping[str, type[HsmctlError]] = {
     "unknown option": UsageError,
     "unexpected argument": UsageError,
     "required arguments were not provided": UsageError,
     "unrecognized subcommand": UsageError,
 }
-"""What cloudhsm-cli prints if it does not know a command of hsmctl: its release is older or newer than supported."""
+"""What cloudhsm-cli prints for a command that it does not know, as an unsupported release may."""
 
 
 def known(text: str) -> tuple[KnownMessage, ...]:
@@ -367,10 +369,10 @@ def known(text: str) -> tuple[KnownMessage, ...]:
 
 def as_error(what: str, text: str) -> HsmctlError:
     """Return a message of cloudhsm-cli as an error. An unknown message becomes a DeviceError with the original text."""
-    message = printable(" ".join(text.split()))[:_LONGEST]
+    message = printable(" ".join(text.split()))[:_MAX_MESSAGE_CHARACTERS]
     entries = known(text)
     if entries:
         entry = entries[0]
         return entry.error(what, f"{message}: {entry.means}", entry.next)
-    kind = next((error for part, error in _ERRORS.items() if part in text), DeviceError)
-    return kind(what, message or "it failed without an error message", _LOG)
+    error_type = next((error for fragment, error in _USAGE_ERRORS.items() if fragment in text), DeviceError)
+    return error_type(what, message or "it failed without an error message", _READ_LOG_HINT)

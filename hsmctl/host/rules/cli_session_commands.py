@@ -1,7 +1,8 @@
-"""The commands of cloudhsm-cli that need its interactive mode, and what to say on a host that has none.
+"""Decides which commands of cloudhsm-cli need its interactive mode, which some client hosts lack.
 
-A quorum token ends with its session (user guide, quorum-auth-chsm-cli-admin), and MFA is a dialogue. A single command
-takes a new password only in its command line, where every user of the host can read it.
+A quorum token ends with its session (user guide, quorum-auth-chsm-cli-admin), and MFA is a dialog. A single command
+takes a new password only in its command line, where every user of the host can read it. For a host without that mode,
+`no_session` builds an error that lists the commands for the operator to type.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _FILE_NAMES = {
     "--path": "FILE",
     "--data-path": "FILE",
 }
-"""What stands for hsmctl's temporary files in a command that the operator types."""
+"""The placeholders that replace hsmctl's temporary paths in commands for the operator to type."""
 _FILE_OPTION = re.compile(rf"(?<= )({'|'.join(_FILE_NAMES)}) \S+")
 
 
@@ -81,7 +82,7 @@ def no_session(client: str, cluster_option: Sequence[str], lines: Sequence[str],
 
 
 def _purpose(lines: Sequence[str]) -> str:
-    """Name the part of the commands that needs a session."""
+    """Return why the commands need a session: MFA, quorum approval or setting a password."""
     words = _QUOTED.sub("", " ".join(lines)).split()
     if "mfa-token-sign" in words or "change-mfa" in words:
         return "MFA"

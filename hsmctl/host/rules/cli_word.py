@@ -1,4 +1,8 @@
-"""How a value is written in a command of cloudhsm-cli (user guide, cloudhsm_cli-modes)."""
+"""Quotes values, such as user names and key labels, for the command lines of cloudhsm-cli.
+
+AWS documents double quotes but no escapes (user guide, cloudhsm_cli-modes), so a value that would need an escape is
+refused. So is one with a leading hyphen, which would be read as an option.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +16,9 @@ _QUOTABLE = re.compile(r'[^-"\\\x00-\x1f\x7f-\x9f][^"\\\x00-\x1f\x7f-\x9f]*')
 
 
 def cli_word(text: str) -> str:
-    """A value that becomes part of a command, in double quotes if it needs them.
+    """Return a value as one word of a command, in double quotes if it needs them.
 
-    Raises:
-        UsageError: it contains a quote, a backslash or a control character; how to write these is not documented.
+    Raises UsageError if it has a quote, a backslash, a control character or a leading hyphen.
     """
     if _PLAIN.fullmatch(text):
         return text
@@ -26,11 +29,7 @@ def cli_word(text: str) -> str:
 
 
 def cli_label(label: bytes) -> str:
-    """A label as the text that `cli_word` takes.
-
-    Raises:
-        UsageError: cloudhsm-cli cannot be given this label.
-    """
+    """Decode a key label to text that `cli_word` accepts. Raises UsageError if there is no such text."""
     decoded = label.decode(errors="backslashreplace")
     if not _QUOTABLE.fullmatch(decoded):
         why = "cloudhsm-cli gets only UTF-8 without double quotes, backslashes, control characters or a leading hyphen"

@@ -1,7 +1,9 @@
-"""Checks of the CloudHSM client on a client host.
+"""The rules of `hsmctl client check`, and the data types for the Client SDK on a client host.
 
-Each component of Client SDK 5 has its own configuration, so each one is checked: the configured addresses against the
-HSMs of the cluster, ports, the CA file against the cluster's CA, file modes, retry mode and the availability check.
+`check_client` compares what was read from a host (`ClientState`) with what the cluster requires (`ExpectedClient`), and
+returns findings, each with a level, a message (`says`) and a fix. Each component of Client SDK 5, such as cloudhsm-cli
+or the PKCS#11 library, has its own configuration and is checked separately: version, HSM addresses, ports, CA file,
+file mode, retry mode, client certificate and the key availability check.
 """
 
 from __future__ import annotations
@@ -50,17 +52,22 @@ UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 CLI_FOLDER = "/opt/cloudhsm/etc"
 CLI = "/opt/cloudhsm/bin/cloudhsm-cli"
 LEAST_CA_LIFE = timedelta(days=180)
+"""A CA certificate that expires sooner than this causes a warning."""
 _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
 TUNNEL = "tunnel"
-"""The finding about a component that connects through a forwarded port."""
+"""The name of the finding about a component that connects through a forwarded port."""
 AVAILABILITY = "availability check"
 CERTIFICATE = "client certificate"
 CERTIFICATE_EXPIRY = "certificate expiry"
 MOST_SKEW = timedelta(seconds=60)
+"""The largest difference between the host's clock and this machine's that causes no warning."""
 
 
 class DamagedConfiguration(Conflict):
-    """A configuration cannot be parsed. The configure tools read it too, and hsmctl does not guess what it held."""
+    """A configuration file cannot be parsed, and has to be repaired by hand.
+
+    The configure tools need to read it too, and hsmctl does not guess what it held.
+    """
 
     def __init__(self, file: str, why: str) -> None:
         fix = f"correct {file} in an editor, or replace it with a copy from a working client host of the cluster"
@@ -84,7 +91,7 @@ class ConfiguredCluster:
 
     @property
     def tunnel(self) -> str:
-        """Return its addresses that are the host itself, where a forwarded port must listen; empty if it has none."""
+        """The configured loopback addresses, which imply a forwarded port, joined by commas; empty if none."""
         return ", ".join(filter(_LOCALHOST.fullmatch, self.addresses))
 
 
@@ -96,7 +103,7 @@ class ClientConfiguration:
     retry_mode: str = ""
 
     def of(self, cluster_id: str) -> ConfiguredCluster | None:
-        """Return the entry with this cluster id, or the only entry if it has no id."""
+        """Return the entry with this cluster id, or the only entry if it has no id; otherwise None."""
         for entry in self.clusters:
             if entry.cluster_id == cluster_id:
                 return entry
@@ -118,13 +125,14 @@ class Component:
     path: str
     version: str = ""
     mode: int = 0
+    """The permission bits of the configuration file."""
     configuration: ClientConfiguration | None = None
     problem: str = ""
     """Why its configuration could not be read."""
     is_damaged: bool = False
     """Whether the file was read, and is not valid."""
     own_tool: bool = True
-    """Whether a configure tool writes this file. None does for the file that CLOUDHSM_CONFIG_FILENAME names."""
+    """Whether a configure tool manages this file; none does if only CLOUDHSM_CONFIG_FILENAME names it."""
 
     def damage_on(self, host: str) -> DamagedConfiguration:
         """Return the error for a component that `is_damaged`."""
@@ -138,7 +146,7 @@ class ClientState:
     host: str
     components: tuple[Component, ...]
     ca_files: Mapping[str, str]
-    """PEM by path; empty if the file cannot be read."""
+    """The PEM text of each configured CA file, by path; empty for a file that cannot be read."""
     time: datetime
     """The host's clock."""
     locked: str = ""
@@ -148,7 +156,7 @@ class ClientState:
     missing: frozenset[str] = frozenset()
     """The client certificates and keys that a configuration names and that do not exist."""
     unreadable: frozenset[str] = frozenset()
-    """Those that the login cannot read, although they may exist."""
+    """The configured client certificates and keys that the login cannot read, although they may exist."""
 
     @property
     def has_tunnel(self) -> bool:
@@ -173,11 +181,12 @@ class ExpectedClient:
     hsm_type: str
     hsms: Sequence[Hsm]
     trusted: Mapping[str, datetime | None]
-    """The files on the host that hold the cluster's CA, with its expiry."""
+    """The paths of the host's files that hold the cluster's CA, each with the CA's expiry if known."""
     foreign: Mapping[str, str] = field(default_factory=dict)
     """The ids of other clusters, by the addresses of their HSMs."""
     has_single_hsm: bool = False
     is_parked: bool = False
+    """Whether the cluster deliberately has no HSMs, so that there are no addresses to compare."""
 
 
 def certificate_command(host: str) -> Command:
@@ -187,7 +196,7 @@ def certificate_command(host: str) -> Command:
 
 
 def library_beside(cli: str) -> str:
-    """Return the path of CloudHSM's PKCS#11 library on a host with this setting `cli`."""
+    """Return the path of CloudHSM's PKCS#11 library on a host, derived from the path of its cloudhsm-cli."""
     programs = PurePosixPath(cli).parent
     if programs.name != "bin" or programs.parent.as_posix() in ("/", "/usr", "/usr/local"):  # a link or wrapper
         programs = PurePosixPath(CLI).parent
@@ -195,12 +204,12 @@ def library_beside(cli: str) -> str:
 
 
 def expected_addresses(hsms: Sequence[Hsm], configured: Sequence[str]) -> tuple[str, ...]:
-    """Return the addresses that a configuration with these should have; one with IPv6 addresses keeps to IPv6."""
+    """Return the HSM addresses that a configuration should have: IPv6 ones if `configured` uses IPv6."""
     return tuple(address for hsm in hsms for address in hsm.addresses_for(configured))
 
 
 def check_client(state: ClientState, expected: ExpectedClient, now: datetime) -> tuple[ClientFinding, ...]:
-    """Check a host."""
+    """Check a host's clock and each of its SDK components, and return all findings, good and bad."""
     findings = [_finding(state.host, "host", _check_clock(abs(state.time - now)))]
     for component in state.components:
         checks = _check_component(state, component, expected, now)
@@ -240,7 +249,7 @@ def _check_component(
         yield from _check_ports(entry, configure)
     install_ca = Command("client install-ca", state.host, cluster=SAME_CLUSTER)
     yield Finding("CA", *_check_ca(entry, now, expected.trusted), install_ca)
-    yield _availability_check(component, entry, expected)
+    yield _check_availability_setting(component, entry, expected)
     yield Finding("retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard")
     yield _check_file_mode(component)
     yield from _check_client_certificate(state, component, entry, configure)
@@ -264,7 +273,10 @@ def _check_client_certificate(
 
 
 def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[Finding]:
-    """Name ports other than the one that the configure tools write. AWS reserves two more, without saying for what."""
+    """Report ports other than the one that the configure tools write.
+
+    AWS reserves two more without saying for what, so those cause only a warning.
+    """
     usual_port, *reserved_ports = map(str, PORTS)
     other_ports = [port for port in entry.ports if port != usual_port]
     if other_ports:
@@ -282,7 +294,7 @@ def _check_clock(skew: timedelta) -> Finding:
     return Finding("clock", _warn_unless(skew <= MOST_SKEW), f"{skew.total_seconds():.0f} s off", fix)
 
 
-def _availability_check(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> Finding:
+def _check_availability_setting(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> Finding:
     if expected.is_parked:
         return Finding(AVAILABILITY, FindingLevel.OK, "not judged, because the cluster is parked")
     if expected.has_single_hsm and not entry.availability_check:

@@ -1,6 +1,7 @@
-"""Explanations of errors: PKCS#11 return values by name or number, messages of cloudhsm-cli, the SDK and Java.
+"""Explains the errors in a text that an operator supplies, such as an excerpt from a log.
 
-Only texts in the catalogues are explained; nothing is guessed.
+`explain` recognizes PKCS#11 return values by name or number, messages of cloudhsm-cli and the SDK, errors of the Java
+provider, and KMS key store error codes. Only what the catalogues list is explained; nothing is guessed.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from hsmctl.token.rules.return_values import NAMES, VENDOR_DEFINED, meaning
 _NUMBERS = {name: number for number, name in NAMES.items()}
 _NAME = re.compile(r"\bCKR_[A-Z0-9_]+\b")
 _NUMBER = r"(0x[0-9a-f]{1,16}|[0-9]{1,10})\b"
-_ALONE = re.compile(r"0x[0-9a-f]{1,8}|[0-9]{1,10}", re.IGNORECASE)
-"""A key-reference has 16 digits."""
-_AFTER_WORD = re.compile(
+_BARE_NUMBER = re.compile(r"0x[0-9a-f]{1,8}|[0-9]{1,10}", re.IGNORECASE)
+"""A number that may be a return value. Longer ones are not: a key reference has 16 digits."""
+_NUMBER_AFTER_KEYWORD = re.compile(
     r"\b(rv|ck_rv|ckr|ret|rc|return (?:value|code)|error code|returned|failed with|failed|error|PKCS11Exception"
     rf"|C_\w+(?:\(\))?(?= ?[:=]))\b[ :=(\[]{{1,4}}{_NUMBER}(?![.-]\w| (?:key|object|slot|byte|session|time)s?\b)",
     re.IGNORECASE,
@@ -45,13 +46,15 @@ class Explanation:
     source: str
     """Where such a text comes from: pkcs11, cloudhsm-cli, sdk log, java or kms."""
     means: str
+    """What the recognized part means."""
     next: str
+    """The next step for the operator."""
     page: str
     """The page that documents it, or who reported it if AWS does not."""
 
 
 def explain(text: str) -> tuple[Explanation, ...]:
-    """Every explanation for a text, messages first; empty if nothing is known."""
+    """Return an explanation for each recognized part of a text, messages first; empty if there is none."""
     messages = tuple(
         Explanation(found=entry.text, source=entry.where, means=entry.means, next=entry.next, page=entry.page)
         for entry in known(text)
@@ -60,7 +63,7 @@ def explain(text: str) -> tuple[Explanation, ...]:
         *messages,
         *_java_errors(text),
         *_key_store_errors(text),
-        *map(_return_value, dict.fromkeys(_return_values(text))),
+        *map(_explain_return_value, dict.fromkeys(_return_values(text))),
     )
 
 
@@ -73,7 +76,7 @@ def _java_errors(text: str) -> Iterator[Explanation]:
 
 
 def _key_store_errors(text: str) -> Iterator[Explanation]:
-    """The codes of KMS for key stores that could not be connected."""
+    """Explain the error codes with which KMS reports that a key store could not be connected."""
     for code in dict.fromkeys(re.findall(r"\b[A-Z][A-Z_]+\b", text)):
         if error := KEY_STORE_ERRORS.get(code):
             yield Explanation(found=code, source="kms", means=error.means, next=error.next, page="fix-keystore")
@@ -82,18 +85,21 @@ def _key_store_errors(text: str) -> Iterator[Explanation]:
 def _return_values(text: str) -> Iterator[str]:
     """The names of the return values in a text."""
     yield from (name for name in _NAME.findall(text) if name in _NUMBERS)
-    numbers = [_as_int(number) for number in _numbers(text)]
+    numbers = [_as_int(number) for number in _candidate_numbers(text)]
     yield from (NAMES[number] for number in numbers if number in NAMES)
     yield from (f"CKR_VENDOR_DEFINED + 0x{number - VENDOR_DEFINED:X}" for number in numbers if _is_vendor(number))
 
 
-def _numbers(text: str) -> Iterator[str]:
-    """The numbers that stand alone or follow a word like `rv`; a decimal one only in a line about PKCS#11."""
+def _candidate_numbers(text: str) -> Iterator[str]:
+    """Yield the numbers that may be return values: a text of only numbers, or those after a word like `rv`.
+
+    A decimal number after a word counts only in a line about PKCS#11.
+    """
     words = text.split(maxsplit=20)
-    if all(map(_ALONE.fullmatch, words)):
+    if all(map(_BARE_NUMBER.fullmatch, words)):
         yield from words
     for line in text.splitlines():
-        for word, number in _AFTER_WORD.findall(line):
+        for word, number in _NUMBER_AFTER_KEYWORD.findall(line):
             if _may_be_return_value(number, word, line):
                 yield number
 
@@ -115,7 +121,7 @@ def _as_int(number: str) -> int:
     return int(number, base)
 
 
-def _return_value(name: str) -> Explanation:
+def _explain_return_value(name: str) -> Explanation:
     means, step = meaning(name)
     number = _NUMBERS.get(name)
     label = name if number is None else f"{name} (0x{number:03X})"

@@ -1,4 +1,8 @@
-"""The catalogue of errors of AWS's JCE provider, as Java programs print them: meaning and next step."""
+"""The catalogue of errors of AWS's JCE provider, as Java programs print them.
+
+`error_explanation.py` searches a text for each entry's fragments, and shows what the error means (`means`) and what to
+do about it (`next`).
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ class JavaMessage(NamedTuple):
     """A known error."""
 
     texts: tuple[str, ...]
-    """Any of these fragments names it, ignoring case."""
+    """Fragments of the error's text; any one of them identifies it, ignoring case."""
     means: str
     next: str
     page: str = REPORTED_BY_USERS

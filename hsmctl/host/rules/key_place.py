@@ -1,4 +1,8 @@
-"""Where a signing key is: in a file of this machine, or on a token that a `pkcs11:` URI names."""
+"""Prepares the location of a signing key, such as an MFA or quorum key, for a plan.
+
+The location (`place`) is a file on this machine, or a `pkcs11:` URI of a key on a token. A plan is stored and may be
+resumed from another folder, so it needs absolute paths, and lists in `Uses` the files and tokens that it depends on.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +12,9 @@ from hsmctl.token.rules.pkcs11_uri import SCHEME
 
 
 def planned_key(place: str) -> str:
-    """The place as a plan stores it.
+    """Return the location as a plan stores it: an absolute path, or the unchanged URI.
 
-    Raises:
-        UsageError: the URI is not valid.
+    Raises UsageError if the URI is not valid.
     """
     if not place.startswith(SCHEME):
         return absolute(place)
@@ -20,7 +23,7 @@ def planned_key(place: str) -> str:
 
 
 def key_uses(*places: str) -> Uses:
-    """The files and tokens of these keys."""
+    """Return the files and token labels that the keys at these locations depend on."""
     uris = [KeyName.parse(place).uri for place in places if place.startswith(SCHEME)]
     return Uses(
         files=tuple(place for place in places if not place.startswith(SCHEME)),

@@ -1,8 +1,9 @@
-"""Mutual TLS between client hosts and HSMs: trust anchors, and the checks before enforcement.
+"""The data types and checks for mutual TLS (mTLS) between client hosts and HSMs.
 
-Enforcement drops every connection without a client certificate at once. So the order is fixed: register the anchor,
-check it on every HSM, give every client its certificate, check the connections, enforce (user guide, cluster mtls;
-AWS does not give an order, this one is hsmctl's).
+A trust anchor is a CA certificate, registered on the HSMs, that issues client certificates. Enforcement drops every
+connection without a client certificate at once. So the `mtls` commands keep a fixed order: register the anchor, check
+it on every HSM, give every client its certificate, check the connections, enforce. AWS gives no order (user guide,
+cluster mtls); this one is hsmctl's.
 """
 
 from __future__ import annotations
@@ -43,7 +44,9 @@ class Anchor:
     certificate: str
     """PEM."""
     coverage: str
+    """`full` if every connected HSM has the anchor; otherwise `inconsistent` or `unknown`."""
     more: Mapping[str, object] = field(default_factory=dict)
+    """The members of cloudhsm-cli's answer that hsmctl does not know, unchanged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +56,9 @@ class MtlsState:
     cluster_id: str
     host: str
     active: int
+    """The number of HSMs that AWS reports as ACTIVE."""
     connected: int
+    """The number of HSMs that the host is connected to."""
     anchors: tuple[Anchor, ...]
     ends: Mapping[str, datetime | None]
     """The expiry of each anchor, by reference; None if its certificate cannot be read."""
@@ -63,14 +68,14 @@ class MtlsState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MtlsPolicy:
-    """What a cluster asks of its clients."""
+    """The trust anchors of a cluster, and whether it requires client certificates."""
 
     anchors: tuple[str, ...]
     """The trust anchors, in PEM."""
     is_enforced: bool | None = None
     """None if that is not known."""
     is_derived: bool = False
-    """Whether it comes from the journal, which lacks the changes that were made without it."""
+    """Whether this was inferred from hsmctl's journal, which lacks changes that were made by other means."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +84,7 @@ class HostTrust:
 
     host: str
     problems: Mapping[str, str] = field(default_factory=dict)
-    """By component, why it has no certificate that they accept."""
+    """For each SDK component without a certificate that the anchors accept, the reason."""
     unread: str = ""
     """Why a certificate of the host could not be read."""
 
@@ -98,14 +103,14 @@ class HostTrust:
 
 
 def missing_anchors(anchors: Sequence[Anchor]) -> str:
-    """The anchors that an HSM lacks, in words; empty if there are none."""
+    """Describe the anchors that some HSM lacks, or that none is registered; empty if all is well."""
     if not anchors:
         return "no trust anchor is registered"
     return ", ".join(f"{anchor.reference} is {anchor.coverage}" for anchor in anchors if anchor.coverage != FULL)
 
 
 def too_few_hosts(problems_by_host: Mapping[str, str]) -> str:
-    """Why too few client hosts present a valid certificate; empty if enough do."""
+    """Return why too few client hosts present a valid certificate; empty if enough do."""
     ready_hosts = [host for host, problem in problems_by_host.items() if not problem]
     if len(ready_hosts) >= min(LEAST_HOSTS, len(problems_by_host)):
         return ""
@@ -114,7 +119,7 @@ def too_few_hosts(problems_by_host: Mapping[str, str]) -> str:
 
 
 def admin_problem(users: Sequence[HsmUser]) -> str:
-    """Why the user `admin` cannot act; empty if it can."""
+    """Return why the user `admin`, who alone can enforce mTLS, cannot act; empty if nothing is wrong."""
     for user in users:
         if user.name == ADMIN_NAME:
             return user.problems

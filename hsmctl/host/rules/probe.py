@@ -1,6 +1,7 @@
-"""Probes of an HSM's ports from a client host: targets, answers and timings.
+"""The data types of `hsmctl net probe`, which tests whether a client host can connect to an HSM's ports.
 
-Pure values. A target can only be a port of an HSM, so this code cannot be used to scan other addresses.
+A `ProbeTarget` is one port of one HSM, a `ProbeAnswer` classifies the outcome, and a `ProbeResult` adds timings. This
+file opens no connections. A target can only be a port of an HSM, so the probe cannot be used to scan other addresses.
 """
 
 from __future__ import annotations
@@ -80,9 +81,9 @@ _SENTENCES = {
 """The messages of connect(2) in the C locale. The last one comes from the client host's own firewall."""
 
 
-def closed(sentence: str) -> ConnectionFailure:
-    """The answer that a message of the operating system stands for."""
-    message = sentence.strip()
+def closed(os_message: str) -> ConnectionFailure:
+    """Classify the operating system's error message for a connection that could not be opened."""
+    message = os_message.strip()
     return ConnectionFailure(_SENTENCES.get(message.lower(), ProbeAnswer.FAILED), message or "no reason given")
 
 
@@ -113,7 +114,7 @@ class ProbeTarget:
 
 
 def _is_address(text: str) -> bool:
-    """Whether it is an IP address without a zone; Python accepts any text as a zone."""
+    """Return whether the text is an IP address without an IPv6 zone, in which Python would accept any text."""
     try:
         ip_address(text)
     except ValueError:
@@ -167,7 +168,7 @@ class ProbeResult:
 
 
 def percentile(values: Iterable[float], share: float) -> float | None:
-    """The percentile by nearest rank; None if there are no values."""
+    """Return the percentile by nearest rank, with `share` between 0 and 1; None if there are no values."""
     ranked = sorted(values)
     if ranked:
         return ranked[max(0, ceil(share * len(ranked)) - 1)]

@@ -1,8 +1,9 @@
-"""Quorum rules: which changes need approvals, who can approve, and how many approvers must remain.
+"""The rules for CloudHSM's quorum authentication, and the bundle file in which approvals are collected.
 
-A quorum value of M requires M approvals. Switching it on needs M + 1 approvers, so that the loss of one does not block
-the cluster (user guide, best practices for HSM user management). Later changes may use up that spare approver, but M
-must remain. An approver counts only if every connected HSM has the registration.
+A service is a group of commands, and its quorum value M is the number of approvals that they need. An approver is an
+admin with a registered signing key, and counts only if every connected HSM has the registration. Switching a quorum on
+needs M + 1 approvers, so that the loss of one does not block the cluster (user guide, best practices for HSM user
+management). Later changes may use up that spare approver, but M must remain.
 """
 
 from __future__ import annotations
@@ -61,6 +62,7 @@ class QuorumToken:
     coverage: str = ""
     key_reference: str = ""
     more: Mapping[str, object] = field(default_factory=dict)
+    """The members of cloudhsm-cli's answer that hsmctl does not know, unchanged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +74,9 @@ class ApprovalBundle:
     says: str
     """The change to approve, in one line."""
     asked_by: str
+    """The user who requests the approvals."""
     needs: int
+    """The number of approvals required."""
     expires_at: datetime
     token: Mapping[str, Any]
     """cloudhsm-cli's token file, with the signatures."""
@@ -94,13 +98,13 @@ class ApprovalBundle:
         return token_digest(str(self.token.get("token", "")))
 
     def signed(self, user: str, role: str, signature: bytes) -> ApprovalBundle:
-        """The bundle with one more signature. A second signature of the same user replaces the first."""
+        """Return the bundle with one more signature. A user's second signature replaces the first."""
         others = [entry for entry in self.token.get("signatures") or () if entry.get("username") != user]
         new_entry = {"username": user, "role": role, "signature": base64.b64encode(signature).decode()}
         return replace(self, token={**self.token, "signatures": [*others, new_entry]})
 
     def merged(self, other: ApprovalBundle) -> ApprovalBundle:
-        """The bundle with the signatures of another copy. A bundle for another token adds nothing."""
+        """Return the bundle with the signatures of another copy. A bundle for another token adds nothing."""
         if other.token.get("token") != self.token.get("token"):
             return self
         other_signatures = {entry.get("username"): entry for entry in other.token.get("signatures") or ()}
@@ -156,10 +160,10 @@ def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
         version = int(raw["v"])
         token = _token(raw["token"])
         expires = datetime.fromisoformat(raw["expires_at"]).astimezone(UTC)
-        words = {name: str(raw[name]) for name in ("cluster_id", "service", "says", "asked_by")}
+        text_fields = {name: str(raw[name]) for name in ("cluster_id", "service", "says", "asked_by")}
         fingerprints = {str(name): str(key) for name, key in dict(raw.get("approvers", {})).items()}
         bundle = ApprovalBundle(
-            needs=int(raw["needs"]), expires_at=expires, token=token, approvers=fingerprints, **words
+            needs=int(raw["needs"]), expires_at=expires, token=token, approvers=fingerprints, **text_fields
         )
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise UsageError(
@@ -198,17 +202,17 @@ QuorumValues = Mapping[str, int | None]
 
 
 def approvals(value: int) -> int:
-    """The approvals that a quorum value asks for. CloudHSM writes 1 for off (user guide, quorum-auth-chsm-cli)."""
+    """Convert a quorum value to a number of approvals; CloudHSM's 1 means off (quorum-auth-chsm-cli)."""
     return 0 if value <= OFF else value
 
 
 def largest(values: QuorumValues) -> int:
-    """The largest quorum value, without services about which HSMs disagree."""
+    """Return the largest quorum value, ignoring services about which the HSMs disagree."""
     return max((value for value in values.values() if value is not None), default=0)
 
 
 def approvers_level(values: QuorumValues, approvers: int) -> FindingLevel:
-    """Whether this many approvers can give every approval, and still can after the loss of one."""
+    """Rate a number of approvers: OK with a spare or no quorum, WARN with just enough, BAD with too few."""
     needed = largest(values)
     if not needed or approvers > needed:
         return FindingLevel.OK
@@ -218,14 +222,14 @@ def approvers_level(values: QuorumValues, approvers: int) -> FindingLevel:
 
 
 def disputed(values: QuorumValues) -> tuple[str, ...]:
-    """The services about which HSMs disagree."""
+    """Return the services whose quorum value differs between HSMs."""
     return tuple(service for service, value in values.items() if value is None)
 
 
 def remaining_approvers(users: Sequence[HsmUser], without: str) -> tuple[str, ...]:
-    """Return the approvers to rely on while this user is none.
+    """Return the approvers who can be relied on once the user `without` is no longer one.
 
-    AWS does not say whether a locked admin can approve. So one counts only if the user is locked too: otherwise two
+    AWS does not say whether a locked admin can approve. So one counts only if `without` is locked too: otherwise two
     locked admins would keep each other from being unlocked.
     """
     locked_names = {user.name for user in users if user.locked != "false"}
@@ -236,7 +240,7 @@ def remaining_approvers(users: Sequence[HsmUser], without: str) -> tuple[str, ..
 
 
 def spare_warnings(users: Sequence[HsmUser], values: QuorumValues, without: str) -> tuple[str, ...]:
-    """Warn if a change of this approver leaves exactly as many others as the quorum needs."""
+    """Return a warning if losing the approver `without` leaves exactly as many as the quorum needs."""
     needed = largest(values)
     remaining = remaining_approvers(users, without)
     if not needed or without not in approvers(users) or len(remaining) != needed:

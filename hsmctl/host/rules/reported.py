@@ -1,4 +1,8 @@
-"""What a client host reports about keys, and how many HSMs its report covers."""
+"""A key as `cloudhsm-cli key list` reports it on a client host, and how many HSMs such a report covers.
+
+cloudhsm-cli merges the answers of the HSMs that the host is connected to. "Coverage" is its word for whether they
+agree: `full` if all have the item, and `inconsistent` if not. `io/cli_answers.py` parses the JSON into `ReportedKey`.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,9 @@ class ReportedKey:
     use_quorum: int | None = None
     """Approvals needed to use the key; None if HSMs disagree, or if this cloudhsm-cli does not print a number."""
     token: bool = True
+    """Whether it is a token key, as opposed to a session key."""
     more: Mapping[str, object] = field(default_factory=dict)
+    """The members of the answer that hsmctl does not know, unchanged."""
 
     @property
     def owner(self) -> str:
@@ -47,7 +53,7 @@ class ReportedKey:
 
     @property
     def is_on_some_hsms(self) -> bool:
-        """Return whether an HSM lacks the key; differing attributes make its coverage inconsistent too."""
+        """Whether the key is missing on some HSM: its coverage is inconsistent, but no attribute differs."""
         return self.coverage == INCONSISTENT and not self.differing
 
     def is_visible_to(self, user: str) -> bool:

@@ -1,7 +1,8 @@
-"""Whether a client host serves a cluster, so that what is read through it is that cluster's answer.
+"""Decides whether a client host "serves" a cluster: whether its Client SDK is configured for that cluster.
 
-No command of Client SDK 5 tells which cluster has answered, and a restored copy has the same CA and the same users as
-the original. So only the configured addresses can prove it. A cluster id in the configuration can only disprove it.
+This is checked before anything is read through a host, so that an answer is not attributed to the wrong cluster. No
+command of Client SDK 5 tells which cluster has answered, and a restored copy has the same CA and users as the original.
+So only the configured HSM addresses can prove it; a cluster id in the configuration can only disprove it.
 """
 
 from __future__ import annotations
@@ -18,29 +19,31 @@ from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, Co
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Serving:
-    """What one configuration of a client host says about a cluster."""
+    """The verdict on whether one configuration of a client host is for a cluster."""
 
     serves: bool
     other_clusters: tuple[str, ...] = ()
     """If it does not serve the cluster, the other clusters that it is configured for."""
     why: str = ""
-    """If it does not, the words that follow the host's name, such as `serves cluster-a2b3c4d5e6f`."""
+    """If it is not, the reason, worded to follow the host's name: `serves cluster-a2b3c4d5e6f`."""
     has_tunnel: bool = False
+    """Whether it uses a loopback address, so that the cluster behind it is unknown."""
     is_stranded: bool = False
-    """Whether it is meant for the cluster, but none of its addresses is an HSM any more."""
+    """Whether the configuration is meant for the cluster, but none of its addresses is an HSM any more."""
     is_unconfigured: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SkippedHost:
-    """A host through which a cluster could not be read, although it serves no other."""
+    """A client host that could not be used for a cluster, and does not belong to another cluster."""
 
     name: str
     says: str
-    """A sentence that begins with its name."""
+    """The reason, as a sentence that begins with the host's name."""
     is_stranded: bool = False
+    """Whether all its configured HSM addresses are out of date."""
     is_broken: bool = False
-    """Whether it did not answer or cannot connect. A host with a tunnel or without cloudhsm-cli may be in order."""
+    """Whether the host has a fault. One that uses a tunnel or lacks cloudhsm-cli may be as intended."""
     is_cut_off: bool = False
     """Whether it answers and serves the cluster, but did not connect to the HSMs."""
     may_be_stopped: bool = False
@@ -73,10 +76,10 @@ def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iter
     if entry is None:
         return _configured_for_others(configuration, others)
     other_ids = _owners(entry, others)
-    has_own_address = not hsm_addresses(cluster).isdisjoint(entry.addresses)
-    if has_own_address and not other_ids:
+    has_cluster_address = not hsm_addresses(cluster).isdisjoint(entry.addresses)
+    if has_cluster_address and not other_ids:
         return Serving(serves=True)
-    if has_own_address:
+    if has_cluster_address:
         why = f"also has addresses of {some(other_ids)}, so either cluster may answer"
         return Serving(serves=False, other_clusters=other_ids, why=why)
     if other_ids:
@@ -87,10 +90,12 @@ def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iter
     addresses = [address for address in entry.addresses if address != UNCONFIGURED]
     if not addresses:
         return Serving(serves=False, why="was never configured", is_unconfigured=True)
-    parked = [other for other in others if other.state.in_service and not hsm_addresses(other)]
-    is_meant = bool(entry.cluster_id) or not parked  # else its addresses may be those of a cluster without HSMs
+    clusters_without_hsms = [other for other in others if other.state.in_service and not hsm_addresses(other)]
+    is_meant_for_cluster = (
+        bool(entry.cluster_id) or not clusters_without_hsms
+    )  # else its addresses may be those of a cluster without HSMs
     why = f"is configured for {some(addresses)}, where the cluster has no HSM"
-    return Serving(serves=False, why=why, is_stranded=is_meant)
+    return Serving(serves=False, why=why, is_stranded=is_meant_for_cluster)
 
 
 def hsm_addresses(cluster: Cluster) -> frozenset[str]:
@@ -106,14 +111,17 @@ def addressed_clusters(configuration: ClientConfiguration, clusters: Sequence[Cl
 
 
 def configure_command(cluster_id: str, host: str, *, has_other_hosts: bool) -> Command:
-    """Return the command that repairs outdated addresses, on every host: the HSMs changed for unread ones too."""
+    """Return the command that updates a host's HSM addresses.
+
+    If there are other hosts, it updates all of them, because their addresses will be out of date too.
+    """
     if has_other_hosts:
         return Command("client configure", cluster=cluster_id, options={"--all": True})
     return Command("client configure", host, cluster=cluster_id)
 
 
 def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
-    """Return the error for hosts, with their names, of which none serves the cluster."""
+    """Return the error for hosts of which none serves the cluster; `hosts` has their names and verdicts."""
     cluster_id = cluster.cluster_id
     names = [name for name, _ in hosts]
     reasons = [f"{name} {verdict.why}" for name, verdict in hosts]
@@ -135,7 +143,7 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
 
 
 def _configured_for_others(configuration: ClientConfiguration, others: Sequence[Cluster]) -> Serving:
-    """Return a configuration without an entry for the cluster."""
+    """Return the verdict on a configuration that has no entry for the cluster."""
     other_ids: list[str] = []
     for entry in configuration.clusters:
         other_ids += _owners(entry, others) or [entry.cluster_id]

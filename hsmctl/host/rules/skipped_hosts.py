@@ -1,4 +1,8 @@
-"""What it means that a client host could not be used for a cluster."""
+"""Classifies the error of a client host that hsmctl had to skip when it looked for one to reach a cluster.
+
+`HostChoice` passes each error to `skipped_host`. The resulting `SkippedHost` says whether the host is broken, cut off
+from the HSMs or perhaps only stopped, and has the message and the fix for the operator.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from hsmctl.token.rules.agent_host import Unprepared
 
 
 class HostDown(Unreachable):
-    """No SSH connection to a host came about, as when its instance is stopped."""
+    """No SSH connection to a host could be opened, as when its instance is stopped."""
 
 
 class WrongCa(Unreachable):
@@ -24,7 +28,12 @@ class Overtaken(TimedOut):
 def skipped_host(
     name: str, cluster_id: str, error: HsmctlError, *, serves: bool, has_other_hosts: bool
 ) -> SkippedHost | None:
-    """Judge the error of a host; None if the host belongs to another cluster."""
+    """Describe why a host was skipped; None if it belongs to another cluster.
+
+    Args:
+        serves: Whether the host had been found to be configured for the cluster before it failed.
+        has_other_hosts: Whether the cluster has more client hosts, which a fix may then cover too.
+    """
     fix = Command("client check", name, cluster=cluster_id)
     if isinstance(error, NotServing):
         verdict = error.verdict

@@ -1,10 +1,18 @@
-"""What to do if sudo refuses on a client host whose entry has `sudo = true`."""
+"""Chooses the advice for a failure of sudo on a client host.
+
+If a client's settings have `sudo = true`, hsmctl runs `sudo -n` there, without a terminal, for work that needs root.
+The advice becomes the hint of the error.
+"""
 
 from __future__ import annotations
 
 
 def sudo_fix(message: str, program: str = "all commands") -> str:
-    """The fix for a message of sudo, or of a shell that has no sudo; `program` is what sudoers must allow."""
+    """Return the advice for an error message of sudo, or of a shell that has no sudo.
+
+    Args:
+        program: What sudoers must allow.
+    """
     if "must have a tty" in message:
         return "sudoers has requiretty, and hsmctl runs sudo without a terminal: add Defaults:USER !requiretty there"
     if "sudo: not found" in message or "sudo: command not found" in message:

@@ -1,7 +1,9 @@
-"""The users of a cluster as cloudhsm-cli reports them, and the rules for names, passwords and logins.
+"""The users of a cluster as `cloudhsm-cli user list` reports them, and the rules for names and logins.
 
-Every value covers only the HSMs that one client host is connected to: `full` means on all of *those*. New words of a
-later cloudhsm-cli are kept unchanged, and every word that is not known to be good counts as a problem.
+CloudHSM does not replicate users, so they can differ between HSMs; cloudhsm-cli then prints `inconsistent`. Every value
+covers only the HSMs that one client host is connected to: `full` means on all of those. A user's "troubles" are the
+ways in which it is locked or inconsistent (`UserDefect`). New values from a later cloudhsm-cli are kept unchanged, and
+every value that is not known to be good counts as a problem.
 """
 
 from __future__ import annotations
@@ -53,7 +55,7 @@ class HsmUser:
     quorum: str = ""
     """The status of the registration as an approver: enabled or inconsistent; empty if not registered."""
     coverage: str = UNKNOWN
-    """full, inconsistent, or unknown."""
+    """Whether all connected HSMs have the user: `full`, `inconsistent` or `unknown`."""
     more: Mapping[str, object] = field(default_factory=dict)
     """Other members of the answer, unchanged."""
     is_retired: bool = False
@@ -67,16 +69,16 @@ class HsmUser:
     @property
     def troubles(self) -> tuple[Trouble, ...]:
         """The problems of the user, in the order in which they are repaired (user guide, inconsistent values)."""
-        return tuple(trouble for trouble in Trouble if _TROUBLED[trouble](self))
+        return tuple(trouble for trouble in Trouble if _DEFECT_TESTS[trouble](self))
 
     @property
     def mark(self) -> Mark:
-        """Its sign in tables and screens."""
+        """The symbol for the user's state in tables and screens."""
         return troubles_mark(self.troubles)
 
     @property
     def problems(self) -> str:
-        """Its troubles in words; empty if it has none."""
+        """The user's defects in words; empty if there are none."""
         return "; ".join(trouble.words for trouble in self.troubles)
 
     @property
@@ -103,11 +105,11 @@ class Trouble(StrEnum):
 
     @property
     def words(self) -> str:
-        """What people read."""
+        """The wording for people, which can differ from the value that scripts read."""
         return _WORDS.get(self, self.value)
 
     def repair(self, name: str) -> Command:
-        """The command that repairs it for this user. Approvers must register themselves."""
+        """Return the command that repairs this defect for the named user. Approvers must register themselves."""
         if self is Trouble.QUORUM:
             return Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
         if self is Trouble.UNKNOWN:
@@ -116,7 +118,7 @@ class Trouble(StrEnum):
 
 
 def troubles_mark(troubles: Sequence[str]) -> Mark:
-    """The sign of a user with these words of `Trouble`. A state that was not reported is unknown, not wrong."""
+    """Return the symbol for a user with these `UserDefect` values; an unreported state is unknown, not bad."""
     if not troubles:
         return Mark.REPORTED
     if set(troubles) == {Trouble.UNKNOWN}:
@@ -131,7 +133,7 @@ _WORDS: Mapping[Trouble, str] = {
     Trouble.MFA: "MFA differs between HSMs",
     Trouble.UNKNOWN: "state not reported",
 }
-_TROUBLED: Mapping[Trouble, Callable[[HsmUser], bool]] = {
+_DEFECT_TESTS: Mapping[Trouble, Callable[[HsmUser], bool]] = {
     Trouble.ROLE: lambda user: user.role == INCONSISTENT,
     Trouble.COVERAGE: lambda user: user.coverage not in (FULL, UNKNOWN),
     Trouble.LOCKED: lambda user: user.locked == "true" and not user.is_retired,
@@ -143,7 +145,7 @@ _TROUBLED: Mapping[Trouble, Callable[[HsmUser], bool]] = {
 
 
 def with_retired(users: Iterable[HsmUser], retired_names: Iterable[str]) -> tuple[HsmUser, ...]:
-    """The users, of whom those with these names have no trouble for being locked on every HSM."""
+    """Mark the users with these names as retired, so that being locked on every HSM is no defect for them."""
     names = {name.lower() for name in retired_names}
     return tuple(replace(user, is_retired=user.name.lower() in names) for user in users)
 
@@ -161,22 +163,19 @@ class HsmInfo:
 
 
 def find(users: Sequence[HsmUser], name: str) -> HsmUser:
-    """The user with this name; upper and lower case are the same.
-
-    Raises:
-        Conflict: there is no such user.
-    """
+    """Return the user with this name, ignoring case. Raises Conflict if there is none."""
     for user in users:
         if user.name == name.lower():
             return user
-    raise Conflict(f"no user {name}", f"the cluster has: {', '.join(user.name for user in users) or 'none'}", _LIST)
+    raise Conflict(
+        f"no user {name}", f"the cluster has: {', '.join(user.name for user in users) or 'none'}", _USER_LIST_COMMAND
+    )
 
 
 def check_name(name: str) -> str:
-    """The name as CloudHSM stores it: in lower case.
+    """Validate a user name, and return it in lower case, as CloudHSM stores it.
 
-    Raises:
-        UsageError: CloudHSM does not accept it (user guide, user create).
+    Raises UsageError if CloudHSM does not accept it (user guide, user create).
     """
     if not re.fullmatch(r"[A-Za-z0-9_]{1,31}", name):
         raise UsageError(
@@ -234,7 +233,7 @@ def check_may_log_in(user: HsmUser, role: Role) -> None:
         why = "it is inconsistent across HSMs, so a login may fail on some; attempts left: unknown"
         raise Denied(f"user {user.name}", why, Command("user repair", user.name, cluster=SAME_CLUSTER))
     if user.role != role:
-        raise Conflict(f"user {user.name}", f"its role is {user.role}, not {role}", _LIST)
+        raise Conflict(f"user {user.name}", f"its role is {user.role}, not {role}", _USER_LIST_COMMAND)
 
 
-_LIST = Command("user list", cluster=SAME_CLUSTER)
+_USER_LIST_COMMAND = Command("user list", cluster=SAME_CLUSTER)

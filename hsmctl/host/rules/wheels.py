@@ -1,4 +1,9 @@
-"""The wheels that key operations need on a client host, pinned by their hashes."""
+"""The Python wheels that key operations need on a client host, pinned by their SHA-256 hashes.
+
+For key operations, hsmctl runs its agent, a small program that loads the PKCS#11 library, in the host's Python. The
+agent needs python-pkcs11 and asn1crypto. `HostPython.wheel_set` selects the wheels that fit a host, and
+`io/wheel_files.py` obtains them.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,8 @@ _PKCS11_HASHES: Mapping[tuple[str, str], str] = {
     ("3.14", "x86_64"): "98134f4c8ef5f335df9f4f2e60994eb8dbc3872a3aa30641e7002b3c14a40826",
     ("3.14", "aarch64"): "ced1bce4f7b83fd3a806ccffa8d5ad644a0f16f3684a1357ed2cf027ebe8716a",
 }
-"""By version of CPython and architecture. They need glibc 2.17, which every system of Client SDK 5 exceeds."""
+"""The hashes of python-pkcs11's wheels, by CPython version and architecture. The wheels need glibc 2.17; every system
+that Client SDK 5 supports has a newer one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +59,7 @@ class WheelSet:
 
     python: str
     machine: str
+    """The architecture, such as `x86_64`."""
     wheels: tuple[Wheel, ...]
 
     def __str__(self) -> str:
@@ -82,7 +89,7 @@ class HostPython:
 
     @property
     def wheel_set(self) -> WheelSet | None:
-        """The wheels that fit it; None if none are pinned."""
+        """The wheels that fit this Python; None if none are pinned for it."""
         python = self.abi.removeprefix("cpython-")
         sha256 = _PKCS11_HASHES.get((python, self.machine))
         if sha256 is None or not self.has_glibc:

@@ -1,7 +1,8 @@
-"""The output format of the emulated cloudhsm-cli.
+"""The output format and error types of the lab's emulated cloudhsm-cli.
 
-A command prints `{"error_code": 0, "data": …}`, or error_code 1 (user guide, cloudhsm_cli-reference). An error before
-the command runs is printed as `Error: "…"` on standard error, not as JSON. UNCONFIRMED: the exit codes and the stream.
+A command prints `{"error_code": 0, "data": …}`, or error_code 1 if its handler raises CommandError (user guide,
+cloudhsm_cli-reference). A SetupError, raised before the command runs, is printed as `Error: "…"` on standard error, not
+as JSON. The exit codes and the choice of stream are UNCONFIRMED: not verified against the real tool.
 """
 
 from __future__ import annotations

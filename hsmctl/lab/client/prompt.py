@@ -1,7 +1,8 @@
-"""The prompts of the emulated cloudhsm-cli: passwords without echo, paths with echo.
+"""Asks the questions of the lab's emulated cloudhsm-cli: passwords without echo, and paths with echo.
 
-Prompts are written to standard output, before the JSON; UNCONFIRMED for the real tool. The echo is turned off before a
-prompt is written, so a program can answer the prompt at once.
+Prompts are written to standard output, before the JSON answer; that the real tool does so is UNCONFIRMED. Echo is
+turned off before a prompt is written, so a program such as hsmctl can answer at once without its password being
+printed.
 """
 
 from __future__ import annotations
