@@ -55,7 +55,7 @@ class TimeOption(click.ParamType["TimeOption.Value"]):
             return value
         text = str(value).strip()
         try:
-            moment = datetime.fromisoformat(text)
+            moment = datetime.fromisoformat(text.replace(" UTC", "Z"))  # as hsmctl prints times
         except ValueError:
             try:
                 return TimeOption.Value(ago=timedelta(seconds=Seconds().convert(text, param, ctx)))
