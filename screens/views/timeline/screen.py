@@ -372,7 +372,7 @@ def parse_time(text: str, now: datetime) -> datetime:
     if ago:
         return now - timedelta(seconds=int(ago[1]) * _UNITS[ago[2]])
     try:
-        moment = datetime.fromisoformat(text.strip())
+        moment = datetime.fromisoformat(text.strip().replace(" UTC", "Z"))
     except ValueError:
         raise UsageError(text, "it is not a time; use 24h or 2026-11-28T02:10", ":since 24h") from None
     try:
