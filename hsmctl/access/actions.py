@@ -1,4 +1,8 @@
-"""The kinds of steps in the plans of this area."""
+"""Names the kinds of steps in plans that change users, quorum, mutual TLS and client hosts.
+
+Each step of a plan has one of these values as its `action`, which selects the function that performs it. The journal
+stores the values so that an operation can be resumed, so they must not change.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +17,11 @@ class AccessAction(StrEnum):
     CHANGE_PASSWORD = "change-password"  # noqa: S105 - an action, not a password
     CHECK_PASSWORD = "check-password"  # noqa: S105
     KEEP_PASSWORD = "keep-password"  # noqa: S105
+    """Copy the old stored password, because backups and other clusters may still need it."""
     STAGE_PASSWORD = "stage-password"  # noqa: S105
+    """Save a new password beside the old one, before it is set on the HSMs."""
     PROMOTE_PASSWORD = "promote-password"  # noqa: S105
+    """Replace the old stored password with the new one, once the HSMs have it."""
     ENROL_MFA = "enrol-mfa"
     REMOVE_MFA = "remove-mfa"
     CHECK_USER = "check-user"
@@ -30,6 +37,7 @@ class AccessAction(StrEnum):
     INSTALL_CA = "install-customer-ca"
     INSTALL_PACKAGES = "install-key-packages"
     CLOSE_FILE = "close-client-file"
+    """Make a file on a client host writable by its owner only."""
     CHECK_CLIENT = "check-client"
     EDIT_ADDRESSES = "edit-client-addresses"
     UPDATE_CLIENTS = "update-clients"

@@ -1,4 +1,9 @@
-"""The plans of changes that an admin makes through a client host."""
+"""The base class of the services that change users, quorum values and mutual TLS.
+
+An admin makes these changes with cloudhsm-cli on a client host. `AdminAccess` says how: which host, which admin, and
+which MFA key and approval file. A subclass builds the steps of its change, and `_plan` turns them into a `Plan` with
+the preconditions that all such changes share, such as that the host is connected to every HSM.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +26,10 @@ if TYPE_CHECKING:
 
 
 class AdminPlans(Service):
-    """Makes plans, and opens the client host of their steps."""
+    """Builds plans with the common preconditions, and opens cloudhsm-cli for their steps."""
 
     noun: ClassVar[str]
-    """The command noun whose playbook runs the plans."""
+    """The command group, such as `user`; a stored plan names it so that its runners can be found."""
 
     @property
     def _preconditions(self) -> ChangePreconditions:

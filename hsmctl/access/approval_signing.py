@@ -1,4 +1,9 @@
-"""Signs approval bundles off-line: read the bundle, sign its token, write the bundle back."""
+"""The service behind `quorum sign`, with which an approver signs a request for approval.
+
+A *bundle* is a file with a quorum token and a description of the change. The command that needs approval has written it
+and waits for signatures. This module signs the token with the approver's RSA key and writes the bundle back. It needs
+no connection to the cluster.
+"""
 
 from __future__ import annotations
 
@@ -24,28 +29,35 @@ class ApprovalSigner(Service):
         return FileBundles().read(path)
 
     def sign(self, path: str, user: str, key: str, *, replaced: bool = False) -> ApprovalBundle:
-        """Add a signature to the bundle in a file. `replaced` accepts another key than the one known here.
+        """Add a user's signature to the bundle in a file, and return the signed bundle.
 
-        Raises:
-            UsageError: the file is not a bundle, or the key is not an RSA-2048 key.
-            Denied: other users can read the key file, or its passphrase is wrong.
-            Conflict: the token has expired, or the user cannot approve, or has registered another key.
+        Raises UsageError if the file is not a bundle or the key is not an RSA-2048 key. Raises Denied if other users
+        can read the key file or its passphrase is wrong. Raises Conflict if the token has expired, or the user cannot
+        approve or has registered another key.
+
+        Args:
+            key: The path of the private key, or its PKCS#11 URI.
+            replaced: Skip the comparison with the recorded approvers and keys, because the key was replaced from
+                another machine.
         """
         bundle = self.read(path)
         if bundle.expires_at <= self.clock.now():
             why = f"it expired at {bundle.expires_at:%H:%M:%S} UTC"
             raise Conflict("the quorum token of this bundle", why, f"ask {bundle.asked_by} for a new bundle")
-        factor = self.use(Admins).signing_key(key)
+        signing_key = self.use(Admins).signing_key(key)
         name = check_name(user)
         if not replaced:
-            self._check_key(bundle, name, fingerprint(factor.public_key))
+            self._check_key(bundle, name, fingerprint(signing_key.public_key))
         role = Role.CRYPTO_USER if bundle.service in (KEY_MANAGEMENT, KEY_USAGE) else Role.ADMIN
-        signed_bundle = bundle.signed(name, role, factor.sign(bundle.digest))
+        signed_bundle = bundle.signed(name, role, signing_key.sign(bundle.digest))
         FileBundles().write(path, signed_bundle)
         return signed_bundle
 
     def _check_key(self, bundle: ApprovalBundle, name: str, key_fingerprint: str) -> None:
-        """Refuse a signature that the HSMs would refuse: the requester's machine or this one knows the user's key."""
+        """Refuse a signature that the HSMs would refuse, as far as the bundle and the local journal show.
+
+        Both can hold the fingerprint of the key that the user has registered.
+        """
         if bundle.approvers and name not in bundle.approvers:
             why = f"the registered approvers are {', '.join(bundle.approvers)}"
             raise Conflict(

@@ -1,4 +1,12 @@
-"""Makes a host a client of a cluster, from the security group to a tested connection, and takes its rule back."""
+"""Plans and runs `client add` and `client remove`.
+
+`client add` allows a host in the cluster's security group, gets the steps for its CA and addresses from `ClientSetups`,
+and tests the connection. If the network is in the way, it reports what `net explain` finds. `client remove` only
+revokes the host's rules in the security group.
+
+A *peer* is what one rule allows: a CIDR prefix or the id of a security group. A host's *origins* are the network
+interfaces or prefixes that it connects from, according to its `source` setting.
+"""
 
 from __future__ import annotations
 
@@ -39,12 +47,13 @@ from hsmctl.net.rules.finding import FindingCode, NetFinding
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
 
-_MOST_OBSTACLES = 3
+_MAX_REPORTED_OBSTACLES = 3
+"""The maximum number of network problems that are reported for one host."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class AdmissionInputs(Inputs):
-    """A client host of a cluster, with the prefixes or security groups of its rules."""
+    """The step inputs: a cluster's id, a client host, and the peers to allow or revoke."""
 
     cluster: str
     host: str
@@ -67,13 +76,18 @@ class ClientAdmissions(Service):
     def plan_add(
         self, cluster: Cluster, host: str, peers: Sequence[str] = (), ca: str = "", pair: CertificatePaths | None = None
     ) -> Plan:
-        """Plan what is missing of the host's rule, CA and addresses, and a connection test. No HSM is asked for it.
+        """Plan the rule, CA and addresses that a host still lacks, and a connection test.
 
-        `peers` are allowed instead of the narrowest rule. Before the initialization there is no test, because the HSM
-        has no certificate that a client would accept.
+        Planning needs no connection to an HSM. Before the initialization there is no test, because the HSM has no
+        certificate that a client would accept.
 
-        Raises:
-            Conflict: the cluster has no ACTIVE HSM, there is nothing to do or test, or as `ClientSetups.plan_set_up`.
+        Raises Conflict if the cluster has no ACTIVE HSM, if there is nothing to do or test, or for the reasons of
+        `ClientSetups.plan_set_up`.
+
+        Args:
+            peers: The peers to allow instead of the narrowest rule for the host.
+            ca: The file of the customer CA; empty for the configured one.
+            pair: The client certificate and key to configure for mutual TLS, if any.
         """
         cluster_id = cluster.cluster_id
         if not cluster.active_hsms:
@@ -112,7 +126,7 @@ class ClientAdmissions(Service):
         Raises:
             Conflict: there is no such rule.
         """
-        revocable, kept_reasons = self._sort_rules(cluster, host)
+        revocable, kept_reasons = self._split_revocable_rules(cluster, host)
         if not revocable:
             why = "; ".join(kept_reasons) or f"no rule in {cluster.security_group} is known to be for it"
             raise Conflict(f"no rule to take back for {host}", why, Command("net exposure", cluster=cluster.cluster_id))
@@ -130,7 +144,7 @@ class ClientAdmissions(Service):
         title = f"remove client {host} from {cluster.cluster_id}"
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
 
-    def _sort_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], list[str]]:
+    def _split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], list[str]]:
         """Return the host's rules that can be taken back, and why each of its other rules stays."""
         admissions = self.use(Admissions)
         rules = self.use(AwsClusterGroups).inbound(cluster)
@@ -144,8 +158,8 @@ class ClientAdmissions(Service):
             if not is_for(rule, host, origins):
                 continue
             other_peers = [other.peer for other in remaining if other is not rule]
-            users = [name for name in other_names if depends_on(other_origins[name], rule.peer, other_peers)]
-            if reason := _reason_to_keep(rule, cluster, users):
+            dependent_hosts = [name for name in other_names if depends_on(other_origins[name], rule.peer, other_peers)]
+            if reason := _reason_to_keep(rule, cluster, dependent_hosts):
                 kept_reasons.append(reason)
             else:
                 remaining.remove(rule)
@@ -153,6 +167,11 @@ class ClientAdmissions(Service):
         return revocable, kept_reasons
 
     def _addition_warnings(self, cluster: Cluster, host: str, new_peers: Sequence[str] | None) -> Iterator[str]:
+        """Yield warnings about what would keep the host from connecting even after the plan has run.
+
+        Args:
+            new_peers: The peers that the plan allows; None if the host's origin is unknown.
+        """
         if new_peers is None:
             yield (
                 f"no rule is added, because {host} has no source in this account and region; "
@@ -162,15 +181,16 @@ class ClientAdmissions(Service):
         will_be_admitted = bool(new_peers) and (
             not origins or any(is_admitted(origin, new_peers or ()) for origin in origins)
         )
-        obstacles, unread = self._obstacles(cluster, host)
+        obstacles, unread = self._network_obstacles(cluster, host)
         if will_be_admitted:
             obstacles = [finding for finding in obstacles if finding.code is not FindingCode.SG_INGRESS_NO_MATCH]
-        for finding in obstacles[:_MOST_OBSTACLES]:
-            yield f"{host} will not connect: {_sentence(finding)}; fix: " + finding.fix
+        for finding in obstacles[:_MAX_REPORTED_OBSTACLES]:
+            yield f"{host} will not connect: {_finding_text(finding)}; fix: " + finding.fix
         if unread and not obstacles:
             yield f"could not check the network between {host} and the HSMs: {unread}"
 
     def _host_settings(self, cluster: Cluster, host: str) -> NewSettings | None:
+        """Return the setting that lists the host for this cluster; None if it is already one of its hosts."""
         if host in self.connection.host_names(cluster, [host]):
             return None
         section = own_section(self.context, cluster, self.account.described)
@@ -178,22 +198,25 @@ class ClientAdmissions(Service):
             about=f"{host} as a host of the cluster", values={"clients": host}, section=section, add=True
         )
 
-    def _obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
-        """Return what `net explain` finds in the way, one finding for each fix, and why it could not read all."""
+    def _network_obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
+        """Return the findings of `net explain` that block the host, and why the analysis is incomplete.
+
+        Findings with the same fix are reported once. The reason is empty if everything could be read.
+        """
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         if not source:
             return [], ""
         client = named_client(source, host)
-        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=(client,), families=client.families or (4,))
+        endpoints = Endpoints(cluster=without_absent_hsms(cluster), clients=(client,), families=client.families or (4,))
         try:
-            collection = self.use(NetCollector).collect(ends)
+            collection = self.use(NetCollector).collect(endpoints)
             inquiry = load(collection.document)
         except HsmctlError as error:
             return [], str(error)
-        pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
+        pairs = explain(replace(inquiry, families=endpoints.families, asked=None)).pairs
         by_fix = {finding.fix: finding for pair in pairs for finding in pair.findings if finding.blocks}
-        unread = next((f"{hole.action}: {hole.why}" for hole in collection.holes), "")
-        return list(by_fix.values()), unread
+        unread_reason = next((f"{hole.action}: {hole.why}" for hole in collection.holes), "")
+        return list(by_fix.values()), unread_reason
 
     def _admit(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = AdmissionInputs.of(step.inputs)
@@ -206,7 +229,7 @@ class ClientAdmissions(Service):
         inputs = AdmissionInputs.of(step.inputs)
         cluster = self.account.cluster(inputs.cluster)
         yield "calling RevokeSecurityGroupIngress"
-        revocable, kept_reasons = self._sort_rules(cluster, inputs.host)
+        revocable, kept_reasons = self._split_revocable_rules(cluster, inputs.host)
         for rule in revocable:
             if rule.peer in inputs.peers:
                 self.use(AwsClusterGroups).revoke(cluster, rule)
@@ -224,12 +247,12 @@ class ClientAdmissions(Service):
         host = inputs.host
         cluster = self.account.cluster(inputs.cluster)
         yield f"connecting from {host}"
-        connects, says, fix = self._test(cluster, host)
+        connects, says, fix = self._test_connection(cluster, host)
         if connects:
             return {"cluster_id": inputs.cluster, "client": host, "connection": says}
-        obstacles, _unread = self._obstacles(cluster, host)
+        obstacles, _unread = self._network_obstacles(cluster, host)
         if obstacles:
-            says = "; ".join(map(_sentence, obstacles[:_MOST_OBSTACLES]))
+            says = "; ".join(map(_finding_text, obstacles[:_MAX_REPORTED_OBSTACLES]))
             details = Command("net explain", cluster=inputs.cluster, options={"--client": host})
             fix = (
                 obstacles[0].fix
@@ -240,7 +263,7 @@ class ClientAdmissions(Service):
             )
         raise OperationFailed(f"{host} is configured, but does not connect to every HSM", says, fix)
 
-    def _test(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
+    def _test_connection(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
         """Return whether the host connects, what was seen, and the next step if it does not."""
         ((_, outcome),) = self.use(ClientChecks).check(cluster, [host], seconds=seconds_left(), connect=True)
         if not isinstance(outcome, Ok):
@@ -261,17 +284,18 @@ class ClientAdmissions(Service):
         )
 
 
-def _reason_to_keep(rule: InboundRule, cluster: Cluster, users: Sequence[str]) -> str:
+def _reason_to_keep(rule: InboundRule, cluster: Cluster, dependent_hosts: Sequence[str]) -> str:
+    """Return why a rule must stay, or an empty string if it can be revoked."""
     if rule.peer == cluster.security_group:
         return f"it is a member of the cluster's security group, {rule.peer}"
     if not rule.is_own:
         return f"hsmctl did not add the rule for {rule.peer}"
-    if users:
-        return f"{some(users)} may need the rule for {rule.peer}"
+    if dependent_hosts:
+        return f"{some(dependent_hosts)} may need the rule for {rule.peer}"
     return ""
 
 
-def _sentence(finding: NetFinding) -> str:
+def _finding_text(finding: NetFinding) -> str:
     return f"{finding.sentence.removesuffix('.')} ({finding.code})"
 
 

@@ -1,4 +1,13 @@
-"""Checks the CloudHSM client on client hosts against a cluster, and stores what is wrong."""
+"""The service behind `client check`: compares the CloudHSM client on a host with a cluster.
+
+A `ClientState` is what was read from one host. It lists the *components* of the SDK, such as cloudhsm-cli or the
+PKCS#11 library, each with its own configuration file. The result is a list of `ClientFinding`s, good and bad, whose
+`what` names the aspect that was checked. The plans in `client_setup.py` derive their steps from the same findings.
+
+A check that includes the connection test stores its errors in the cluster's history, from which `status` reports them.
+A host *serves* a cluster if it is configured for it; it is *listed* for a cluster if the settings say that it should
+be.
+"""
 
 from __future__ import annotations
 
@@ -53,11 +62,11 @@ if TYPE_CHECKING:
     from hsmctl.state.rules.certificates import SeenCertificate
 
 OTHER_CLUSTER = "cluster"
-"""The finding about a host or a component that is configured for another cluster."""
+"""The `what` of a finding about a host or a component that is configured for another cluster."""
 FIXED_BY_ADDRESSES = ("addresses", "port", "configuration", OTHER_CLUSTER)
-"""The findings that writing the addresses fixes."""
+"""The `what` of the findings that are fixed by writing the HSMs' addresses again."""
 BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
-"""The states in which no client can connect."""
+"""The cluster states in which no client can connect, because the cluster has no certificate yet."""
 
 
 class ClientChecks(Service):
@@ -66,30 +75,38 @@ class ClientChecks(Service):
     def check(
         self, cluster: Cluster, hosts: Sequence[str], *, seconds: float, connect: bool = False
     ) -> Iterator[tuple[str, Outcome[tuple[ClientFinding, ...]]]]:
-        """Check client hosts; yields each result when it arrives, none later than `seconds` from now.
+        """Check client hosts in parallel, and yield each host with its findings or error as they arrive.
 
-        With `connect`, cloudhsm-cli is started there too and connects to the HSMs, without a login.
+        Args:
+            hosts: The names of the hosts; empty for all hosts of the cluster.
+            seconds: The time limit for all hosts together.
+            connect: Whether to also start cloudhsm-cli on each host and connect to the HSMs, without a login.
         """
         deadline = self.clock.monotonic() + seconds
         host_names = tuple(hosts) or self.connection.host_names(cluster, self.connection.clients.names())
 
-        def look(host: str) -> tuple[ClientFinding, ...]:
+        def check_host(host: str) -> tuple[ClientFinding, ...]:
             connect_until = None
-            if connect:  # it ends early, so that the other findings are not lost with a connection that hangs
+            if connect:  # the test ends early, so that a connection that hangs does not cost the other findings
                 connect_until = deadline - seconds / 10
             return self.check_state(cluster, self.connection.clients.look(host), connect_until=connect_until)
 
-        return each(host_names, look, clock=self.clock, deadline=deadline)
+        return each(host_names, check_host, clock=self.clock, deadline=deadline)
 
     def check_state(
         self, cluster: Cluster, state: ClientState, *, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
-        """Check a host that was read. With `connect_until`, cloudhsm-cli tries to connect, and the result is stored."""
+        """Return the findings for a host that has already been read.
+
+        Args:
+            connect_until: The monotonic deadline for a connection test. With None there is no test, and the findings
+                are not stored.
+        """
         self.use(ExpectedClients).remember(state)
-        findings = self._check_state(cluster, state, connect_until)
+        findings = self._collect_findings(cluster, state, connect_until)
         findings = (*findings, *self._expiry_findings(cluster, state, findings))
         if connect_until is not None:
-            self._remember(cluster, state.host, findings)
+            self._store_problems(cluster, state.host, findings)
             self.use(KeyAvailability).remember(cluster, [state])
         return findings
 
@@ -104,7 +121,7 @@ class ClientChecks(Service):
     def _expiry_findings(
         self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding]
     ) -> Iterator[ClientFinding]:
-        """Warn of each client certificate that is due, unless `findings` already say what is wrong with it."""
+        """Warn of each client certificate that expires soon or has expired, unless `findings` cover it."""
         reported_components = {finding.component for finding in findings if finding.what == CERTIFICATE}
         for certificate in self.note_certificates(cluster, state):
             standing = standing_at(self.clock.now(), certificate.not_after)
@@ -150,13 +167,13 @@ class ClientChecks(Service):
         )
 
     def remember_left_clusters(self, state: ClientState) -> None:
-        """Tell `status` about the clusters that list a host which no longer serves them."""
+        """Store a problem for each cluster that lists this host although it now serves another cluster."""
         if not any(state.host in (section.clients or ()) for section in self.context.cluster.values()):
             return
         for cluster in self.account.clusters():
             is_listed = self.use(ExpectedClients).is_listed_for(cluster, state.host)
             if is_listed and (served := self.other_served_clusters(cluster, state)):
-                self._remember(cluster, state.host, [self._other_cluster_finding(cluster, state.host, served)])
+                self._store_problems(cluster, state.host, [self._other_cluster_finding(cluster, state.host, served)])
 
     def unlist_command(self, cluster: Cluster, host: str) -> str:
         """Return the command that takes a host off a cluster's list in the context."""
@@ -177,29 +194,29 @@ class ClientChecks(Service):
         except Conflict:
             return None
 
-    def _remember(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
+    def _store_problems(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
         """Store a host's problems. One that serves another cluster has none here, unless it is listed for this one."""
-        client = Subject(Topic.CLIENT, host)
-        addresses = Subject(Topic.ADDRESSES, host)
+        client_subject = Subject(Topic.CLIENT, host)
+        addresses_subject = Subject(Topic.ADDRESSES, host)
         errors = [finding for finding in findings if _is_setup_error(finding)]
-        if not cluster.member_count:  # that no address leads to an HSM is then not the fault of the host
+        if not cluster.member_count:  # without HSMs, invalid addresses are not the fault of the host
             errors = [error for error in errors if error.what != "addresses"]
         if any(error.component == "cli" and error.what != "connection" for error in errors):
             errors = [error for error in errors if error.what != "connection"]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]
-        sentences = {client: failures}
+        sentences = {client_subject: failures}
         for finding in findings:
             if finding.what == "addresses":
-                sentences.setdefault(addresses, [])
+                sentences.setdefault(addresses_subject, [])
                 if finding.component == "cli" and finding.level is FindingLevel.WARN:
-                    sentences[addresses].append(refusal(host, finding.says))
+                    sentences[addresses_subject].append(refusal(host, finding.says))
         serves_another = any(finding.what == OTHER_CLUSTER for finding in findings)
-        is_given = bool(self.connection.host_names(cluster, (host,)))
-        if not is_given or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
-            sentences = {client: [], addresses: []}
+        is_host_of_cluster = bool(self.connection.host_names(cluster, (host,)))
+        if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
+            sentences = {client_subject: [], addresses_subject: []}
         remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), sentences)
 
-    def _check_state(
+    def _collect_findings(
         self, cluster: Cluster, state: ClientState, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
         if served := self.other_served_clusters(cluster, state):
@@ -267,7 +284,10 @@ class ClientChecks(Service):
         return findings
 
     def _other_cluster_finding(self, cluster: Cluster, host: str, served: Sequence[Cluster]) -> ClientFinding:
-        """Report a host that serves another cluster. The fix leaves the host alone, for its applications' sake."""
+        """Return the finding for a host that serves another cluster.
+
+        Its fix changes the settings, not the host, so that the host's applications keep their cluster.
+        """
         served_ids = [other.cluster_id for other in served]
         check = Command("client check", host, cluster=served_ids[0])
         move: str = own_section(self.context, served[0], self.account.described).command({"clients": host}, add=True)
@@ -326,9 +346,10 @@ class ClientChecks(Service):
         return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))
 
     def _unconnected_fix(self, cluster: Cluster, host: str, probe: Command) -> str:
+        """Return the next step for a host that misses some HSMs: a probe, or what the last probe suggests."""
         now = self.clock.now()
-        looks = recall_if_readable(self.connection.history, cluster.cluster_id, now).observations
-        step = unconnected_step(host, probe, Situation(cluster=cluster, now=now, observations=looks))
+        observations = recall_if_readable(self.connection.history, cluster.cluster_id, now).observations
+        step = unconnected_step(host, probe, Situation(cluster=cluster, now=now, observations=observations))
         if step.command == probe:
             return probe
         support = f"{step.sentence.removesuffix('.')}: " + step.command
@@ -336,7 +357,11 @@ class ClientChecks(Service):
 
 
 def cluster_entries(component: Component, cluster_id: str | None = None) -> tuple[ConfiguredCluster, ...]:
-    """Return the clusters in its configuration, of several only the one with this id; none if that cannot be read."""
+    """Return the cluster entries in a component's configuration; empty if that cannot be read.
+
+    If there are several and `cluster_id` is given, only that cluster's entry is returned. A single entry is returned
+    whatever its id.
+    """
     if component.configuration is None:
         return ()
     entries = component.configuration.clusters

@@ -1,4 +1,14 @@
-"""Plans that set up, configure and fix the CloudHSM client on client hosts."""
+"""Plans the changes of `client configure`, `client fix`, `client install-ca` and `client add`.
+
+Each method reads a client host, compares it with the cluster, and returns a `Plan` whose steps `client_steps.py` builds
+and runs. A host has several *components* of the SDK, such as cloudhsm-cli or the PKCS#11 library. Each has its own
+configuration file, which AWS's *configure tool* for that component writes (`own_tool` is false for a file that no tool
+writes).
+
+Throughout, `pair` is a client certificate with its key for mutual TLS, and `ca` is the path of the customer CA's file,
+or empty for the configured one. A host with a *tunnel* reaches the HSMs through a forwarded port instead of their own
+addresses.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +60,7 @@ from hsmctl.host.rules.client_check import (
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.state.rules.initialization import ANCHOR
 
-_ADD_CLUSTER = "run the configure tool on that host, with remove-cluster and add-cluster"
+_MULTI_CLUSTER_FIX = "run the configure tool on that host, with remove-cluster and add-cluster"
 
 
 class NothingToFix(Conflict):
@@ -58,7 +68,10 @@ class NothingToFix(Conflict):
 
 
 class PackagesUnavailable(NothingToFix):
-    """Nothing else is wrong, and the packages for key operations cannot be installed. It holds up no other host."""
+    """A host only lacks the packages for key operations, and they cannot be installed.
+
+    In a plan for several hosts this is a warning, and does not block the others.
+    """
 
 
 class ClientSetups(Service):
@@ -75,7 +88,7 @@ class ClientSetups(Service):
             Conflict: the host has no client, a component is configured for other clusters, or the certificate or its
                 key is missing or cannot be used.
         """
-        state = self._changeable_state(host)
+        state = self._read_changeable_host(host)
         if pair:
             pair = pair.on(host)
         steps = self._configure_steps(cluster, state, pair, may_switch=may_switch)
@@ -112,7 +125,7 @@ class ClientSetups(Service):
         ]
         steps: list[Step] = []
         if untrusted_paths:
-            pem = self._ca(ca, cluster)
+            pem = self._read_customer_ca(ca, cluster)
             steps += [install_ca_step(state, path, pem) for path in untrusted_paths]
         findings = self.use(ClientChecks).configuration_findings(cluster, state)
         if pair:
@@ -136,15 +149,16 @@ class ClientSetups(Service):
         *,
         keeps_tunnels: bool = False,
     ) -> Plan:
-        """Plan for these hosts at once; without any, for all hosts of the cluster that do not serve another.
+        """Join the plans of several hosts into one; with no `hosts`, of all that serve no other cluster.
 
-        With `keeps_tunnels`, a host with a tunnel is changed only if it is named.
+        A host for which nothing can be planned becomes an unmet precondition, so that its error hides no other host's.
+        A host that was not named and does not answer is left out instead, and the operation ends as partly done.
 
-        A host for which nothing can be planned is an unmet precondition, so that it hides no other. One that was not
-        named and does not answer is left out instead, and the operation ends as partly done.
+        Raises Conflict if no host needs a change.
 
-        Raises:
-            Conflict: no host needs a change.
+        Args:
+            plan_one: Makes the plan for one host, given its name.
+            keeps_tunnels: Whether a host with a tunnel is changed only if it is named in `hosts`.
         """
         names = tuple(dict.fromkeys(hosts)) or self.connection.host_names(cluster, self.connection.clients.names())
         owners = self.ownership()
@@ -162,7 +176,7 @@ class ClientSetups(Service):
         steps: list[Step] = []
         warnings = []
         obstacles = []
-        silent_hosts = []
+        unreachable_hosts = []
         planned_hosts = [host for host in names if _is_plan(outcomes[host])]
         for host in names:
             outcome = outcomes[host]
@@ -171,17 +185,17 @@ class ClientSetups(Service):
                     warnings.append(f"key operations on {host} are not prepared: {outcome.error}")
                 elif isinstance(outcome.error, Unreachable) and planned_hosts and not hosts:
                     warnings.append(f"{host} is left out, because it does not answer: " + outcome.error.why)
-                    silent_hosts.append(host)
+                    unreachable_hosts.append(host)
                 elif not isinstance(outcome.error, NothingToFix):
-                    obstacles.append(_obstacle(host, outcome.error, planned_hosts))
+                    obstacles.append(_unplannable_host_check(host, outcome.error, planned_hosts))
             elif isinstance(outcome.value, str):
                 warnings.append(outcome.value)
             else:
                 steps += [replace(step, says=f"{host}: {step.says}") for step in outcome.value.steps]
                 warnings += outcome.value.warnings
                 obstacles += outcome.value.preconditions
-        if silent_hosts:
-            steps[-1] = with_silent_hosts(steps[-1], silent_hosts, cluster.cluster_id)
+        if unreachable_hosts:
+            steps[-1] = with_silent_hosts(steps[-1], unreachable_hosts, cluster.cluster_id)
         if not steps and not obstacles:
             why = "; ".join(warnings) or "no host needs a change"
             raise Conflict("nothing to change", why, Command("client check", cluster=cluster.cluster_id))
@@ -196,19 +210,21 @@ class ClientSetups(Service):
         )
 
     def ownership(self) -> Ownership:
-        """Return which cluster has or had an address."""
+        """Return the lookup of which cluster has, or last had, each HSM address."""
         return ownership(self.account.described(), self.journal.summary().addresses)
 
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
-        """Plan to fix every finding of a check that hsmctl can fix, and to install what key operations lack.
+        """Plan to fix every finding that hsmctl can fix, and to install the packages for key operations.
 
-        Raises:
-            Conflict: there is nothing to fix, or for the reasons of `plan_configure` and `plan_install_ca`.
+        Raises Conflict if there is nothing to fix, or for the reasons of `plan_configure` and `plan_install_ca`.
+
+        Args:
+            wheels: A folder with the wheels of those packages; empty to download them.
         """
         state = self.connection.clients.look(host)
         findings = self.use(ClientChecks).configuration_findings(cluster, state)
         to_fix = {finding.what for finding in findings if finding.fix}
-        pem = self._ca(ca, cluster) if "CA" in to_fix else ""
+        pem = self._read_customer_ca(ca, cluster) if "CA" in to_fix else ""
         if to_fix.intersection(FIXED_BY_ADDRESSES):
             _check_no_tunnel(cluster, findings)
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
@@ -241,8 +257,8 @@ class ClientSetups(Service):
         Raises:
             Conflict: there is no customer CA, it is not the cluster's, or the host has no client.
         """
-        pem = self._ca(ca, cluster)
-        state = self._changeable_state(host)
+        pem = self._read_customer_ca(ca, cluster)
+        state = self._read_changeable_host(host)
         if not state.ca_files:
             raise Conflict(
                 f"no CA file configured on {host}",
@@ -252,11 +268,13 @@ class ClientSetups(Service):
         steps = [install_ca_step(state, path, pem) for path in state.ca_files]
         return self._plan(cluster, state, f"install the customer CA on {host}", steps)
 
-    def _ca(self, path: str, cluster: Cluster) -> str:
-        """Return the certificate in this file, else the context's or the one with which hsmctl initialized the cluster.
+    def _read_customer_ca(self, path: str, cluster: Cluster) -> str:
+        """Return the customer CA in PEM, from `path` or else from the file in the settings.
 
-        Raises:
-            Conflict: it is not the cluster's CA.
+        If no path is given and the configured file is missing or wrong, the CA with which hsmctl initialized the
+        cluster is used.
+
+        Raises Conflict if no certificate is found, or it is not the cluster's CA.
         """
         customer_cas = self.use(ClientChecks).customer_cas(cluster)
         try:
@@ -270,7 +288,7 @@ class ClientSetups(Service):
             return anchor
         return pem
 
-    def _changeable_state(self, host: str) -> ClientState:
+    def _read_changeable_host(self, host: str) -> ClientState:
         """Read the client of a host that is to be changed.
 
         Raises:
@@ -283,7 +301,7 @@ class ClientSetups(Service):
     def _configure_steps(
         self, cluster: Cluster, state: ClientState, pair: CertificatePaths | None, *, may_switch: bool = False
     ) -> list[Step]:
-        """Write the addresses, and a client certificate if given, into every component that has a configure tool."""
+        """Return the steps that write the addresses, and any client certificate, with the configure tools."""
         if pair:
             self._check_pair(state.host, pair)
         addresses = _addresses(cluster, state)
@@ -291,9 +309,9 @@ class ClientSetups(Service):
         for component in self._configurable_components(cluster, state, may_switch=may_switch):
             if pair and len(cluster_entries(component)) > 1:
                 why = "it is configured for several clusters, so the configure tool does not accept a certificate"
-                raise Conflict(f"{state.host}: {component.path}", why, _ADD_CLUSTER)
+                raise Conflict(f"{state.host}: {component.path}", why, _MULTI_CLUSTER_FIX)
             own_addresses = addresses[component.name]
-            if old_id := _other_id(component, cluster.cluster_id):
+            if old_id := _other_cluster_id(component, cluster.cluster_id):
                 steps.append(switch_step(state.host, component, old_id, cluster.cluster_id, own_addresses))
             else:
                 steps.append(address_step(state.host, component, cluster.cluster_id, own_addresses))
@@ -322,8 +340,8 @@ class ClientSetups(Service):
                 continue
             if len(configuration.clusters) > 1 and not configuration.of(cluster.cluster_id):
                 why = "it is configured for several clusters, so the configure tool does not accept addresses"
-                raise Conflict(f"{state.host}: {component.path}", why, _ADD_CLUSTER)
-            other_id = _other_id(component, cluster.cluster_id)
+                raise Conflict(f"{state.host}: {component.path}", why, _MULTI_CLUSTER_FIX)
+            other_id = _other_cluster_id(component, cluster.cluster_id)
             if component.own_tool and other_id and not may_switch:
                 switch = Command("client configure", state.host, cluster=cluster.cluster_id)
                 fix = "to switch the host and its applications to this cluster: " + switch
@@ -356,6 +374,7 @@ class ClientSetups(Service):
         steps: Sequence[Step],
         pair: CertificatePaths | None = None,
     ) -> Plan:
+        """Build the plan for one host from its steps, adding a final check and the warnings."""
         sets_addresses = any(map(writes_addresses, steps))
         addresses = _addresses(cluster, state) if sets_addresses else {}
         check = check_result(state.host, addresses, pair, cluster.cluster_id)
@@ -370,7 +389,7 @@ class ClientSetups(Service):
         served_ids += sorted({edit.replaces for edit in edits if edit.replaces} - {*served_ids})
         if served_ids:
             warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
-            warnings += self._list_corrections(state.host, cluster, served_ids)
+            warnings += self._host_list_advice(state.host, cluster, served_ids)
         return Plan(
             title=f"{title} for {cluster.cluster_id}",
             region=cluster.region,
@@ -383,19 +402,20 @@ class ClientSetups(Service):
             warnings=tuple(warnings),
         )
 
-    def _list_corrections(self, host: str, cluster: Cluster, old_ids: Sequence[str]) -> Iterator[str]:
+    def _host_list_advice(self, host: str, cluster: Cluster, old_ids: Sequence[str]) -> Iterator[str]:
         """Yield the commands that move a host in the context from its old clusters to this one."""
-        for old in self.account.described():
-            if old.cluster_id in old_ids and self.use(ExpectedClients).is_listed_for(old, host):
-                yield f"afterwards, to take {host} off the hosts of {old.cluster_id}: " + self.use(
+        for old_cluster in self.account.described():
+            if old_cluster.cluster_id in old_ids and self.use(ExpectedClients).is_listed_for(old_cluster, host):
+                yield f"afterwards, to take {host} off the hosts of {old_cluster.cluster_id}: " + self.use(
                     ClientChecks
-                ).unlist_command(old, host)
+                ).unlist_command(old_cluster, host)
         if not self.connection.host_names(cluster, (host,)):
             add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
             yield f"afterwards, to list {host} as a host of {cluster.cluster_id}: " + add
 
 
 def _check_changeable(state: ClientState) -> None:
+    """Raise Denied if hsmctl's login on the host cannot change the client's files."""
     if state.locked:
         raise Denied(f"the CloudHSM client of {state.host}", state.locked, state.unlock)
 
@@ -413,7 +433,8 @@ def _is_plan(outcome: Outcome[Plan | str]) -> bool:
     return not isinstance(outcome, Failed) and not isinstance(outcome.value, str)
 
 
-def _obstacle(host: str, error: HsmctlError, planned_hosts: Sequence[str]) -> Precondition:
+def _unplannable_host_check(host: str, error: HsmctlError, planned_hosts: Sequence[str]) -> Precondition:
+    """Return the failed precondition for a host for which no plan could be made."""
     fix = "name only the other hosts"
     if planned_hosts:
         fix += f": {' '.join(planned_hosts)}"
@@ -433,8 +454,8 @@ def _addresses(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, 
     return {name: expected_addresses(cluster.hsms, addresses or on_host[:1]) for name, addresses in configured.items()}
 
 
-def _other_id(component: Component, cluster_id: str) -> str:
-    """Return the id in a configuration for one cluster, unless it is this one's."""
+def _other_cluster_id(component: Component, cluster_id: str) -> str:
+    """Return the cluster id in a component's only entry if it differs from this one; else empty."""
     entries = cluster_entries(component)
     if len(entries) == 1 and entries[0].cluster_id != cluster_id:
         return entries[0].cluster_id

@@ -1,4 +1,9 @@
-"""The steps that change the CloudHSM client on a host, and how they are run.
+"""Builds and runs the plan steps that change the CloudHSM client on a host.
+
+The functions return steps, which are only data, for the plans in `client_setup.py` and `client_updates.py`;
+`ClientSteps` performs them. A host has several *components* of the SDK, such as cloudhsm-cli or the PKCS#11 library.
+Each has its own configuration file, with one entry for each cluster, and its own *configure tool*, such as
+`configure-cli`. Where that tool cannot make a change, hsmctl edits the file itself.
 
 A configure tool that gets addresses rewrites the whole list of servers. So the client certificate is set by a second
 run after it (user guide, configure-sdk-5; AWS does not document the order).
@@ -43,7 +48,7 @@ class CertificatePaths:
         Raises:
             UsageError: a path on another machine is relative, or has a blank.
         """
-        paths = [_path_on(host, path) for path in (self.certificate, self.key)]
+        paths = [_path_for_plan(host, path) for path in (self.certificate, self.key)]
         for path in paths:
             if path.split() != [path]:
                 raise UsageError(f"{host}: {path}", "hsmctl cannot pass on a path with a blank", "choose another path")
@@ -75,7 +80,7 @@ class FileInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class EntryInputs(Inputs):
-    """Holds the addresses of one cluster for a configuration that no configure tool can give them to."""
+    """The inputs for editing one cluster's addresses directly in a configuration file."""
 
     host: str
     path: str
@@ -100,7 +105,7 @@ class CheckInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class NamedInputs(Inputs):
-    """Holds the names that any of these steps can have among its inputs."""
+    """The host and file names that a client step of any kind may have among its inputs."""
 
     host: str
     options: tuple[str, ...] = ()
@@ -109,48 +114,47 @@ class NamedInputs(Inputs):
 
 
 def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
-    """Write these addresses instead of all others."""
-    return _run_configure(host, component, "-a", *addresses)
+    """Return the step that runs a component's configure tool to replace all addresses with these."""
+    return _configure_tool_step(host, component, "-a", *addresses)
 
 
 def address_step(host: str, component: Component, cluster_id: str, addresses: Sequence[str]) -> Step:
-    """Write these addresses for a cluster, and keep the entries of other clusters."""
+    """Return the step that writes a cluster's addresses and keeps the entries of other clusters."""
     if len(cluster_entries(component)) <= 1:
         return set_addresses(host, component.name, addresses)
-    path = _path_on(host, component.path)
+    path = _path_for_plan(host, component.path)
     inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
     return _step(AccessAction.EDIT_ADDRESSES, f"write {' '.join(addresses)} for {cluster_id} into {path}", inputs)
 
 
 def switch_step(host: str, component: Component, old_id: str, cluster_id: str, addresses: Sequence[str]) -> Step:
-    """Give an entry another cluster's id and addresses.
+    """Return the step that gives an entry another cluster's id and addresses, by editing the file.
 
     The configure tool's `-a` may keep the old id (UNCONFIRMED), and its `--cluster-id` needs AWS's API on the host.
     """
-    path = _path_on(host, component.path)
+    path = _path_for_plan(host, component.path)
     inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses), replaces=old_id)
     says = f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}"
     return _step(AccessAction.EDIT_ADDRESSES, says, inputs)
 
 
 def set_certificate(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
-    """Set the client certificate of a component, if one is given."""
+    """Return the step that sets a component's client certificate; no step if `pair` is None."""
     if pair is None:
         return ()
     options = ("--client-cert-hsm-tls-file", pair.certificate, "--client-key-hsm-tls-file", pair.key)
-    return (_run_configure(host, component, *options),)
+    return (_configure_tool_step(host, component, *options),)
 
 
 def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
-    """Write the certificate of the customer CA, PEM, to a path on the host.
+    """Return the step that writes the customer CA's certificate, `ca` in PEM, to a path on the host.
 
-    Raises:
-        Conflict: the file holds a key.
+    Raises Conflict if the existing file holds a key.
     """
     if holds_key(state.ca_files.get(path, "").encode()):
         hint = "move the key away, or name another CA file there: configure-cli --hsm-ca-cert FILE"
         raise Conflict(f"{state.host}: {path}", "it holds a private or secret key", hint)
-    path = _path_on(state.host, path)
+    path = _path_for_plan(state.host, path)
     return _step(
         AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", FileInputs(host=state.host, path=path, pem=ca)
     )
@@ -167,15 +171,20 @@ def client_uses(step: Step, _: StepResults) -> Uses:
 
 
 def check_result(
-    host: str, by_component: Mapping[str, Sequence[str]], pair: CertificatePaths | None, cluster_id: str | None = None
+    host: str,
+    addresses_by_component: Mapping[str, Sequence[str]],
+    pair: CertificatePaths | None,
+    cluster_id: str | None = None,
 ) -> Step:
-    """Check the host afterwards, with the addresses and the certificate that it must have."""
+    """Return the last step of a plan, which checks that the host has these addresses and certificate."""
     addresses = tuple(
-        dict.fromkeys(address for component_addresses in by_component.values() for address in component_addresses)
+        dict.fromkeys(
+            address for component_addresses in addresses_by_component.values() for address in component_addresses
+        )
     )
-    hsms = min(map(len, by_component.values()), default=None)
+    hsm_count = min(map(len, addresses_by_component.values()), default=None)
     certificate = pair.certificate if pair else ""
-    inputs = CheckInputs(host=host, addresses=addresses, certificate=certificate, hsms=hsms, cluster=cluster_id)
+    inputs = CheckInputs(host=host, addresses=addresses, certificate=certificate, hsms=hsm_count, cluster=cluster_id)
     return _step(AccessAction.CHECK_CLIENT, f"check the configuration of {host}", inputs, Effect.WAIT)
 
 
@@ -186,18 +195,27 @@ def fix_steps(
     ca: str,
     cluster_id: str = "",
 ) -> list[Step]:
-    """Return the steps for the findings, each once. The availability check and the clock have no step."""
+    """Return the steps that fix these findings, each step once.
+
+    Findings about the key availability check and the clock get no step.
+
+    Args:
+        addresses: The HSM addresses that each component should have, by its name.
+        ca: The customer CA's certificate in PEM; needed only if a finding is about the CA.
+    """
     components = {component.name: component for component in state.components}
     steps: list[Step] = []
     for finding in findings:
         if finding.fix and finding.component in components:
-            new_steps = _steps_for(finding.what, state, components[finding.component], addresses, ca, cluster_id)
+            new_steps = _steps_for_finding(
+                finding.what, state, components[finding.component], addresses, ca, cluster_id
+            )
             steps += [step for step in new_steps if step not in steps]
     # AWS's guide puts the CA file in place before a configure tool runs.
     return sorted(steps, key=lambda step: step.action != AccessAction.INSTALL_CA)
 
 
-def _steps_for(
+def _steps_for_finding(
     what: str,
     state: ClientState,
     component: Component,
@@ -209,13 +227,13 @@ def _steps_for(
     if what == "CA":
         return [install_ca_step(state, path, ca) for path in ca_files_of(component, cluster_id)]
     if what == "mode":
-        return [_restrict_mode(state.host, component.path)]
+        return [_restrict_mode_step(state.host, component.path)]
     if not component.own_tool:  # only a configure tool fixes the other findings
         return []
     if what in FIXED_BY_ADDRESSES:
         return [address_step(state.host, component, cluster_id, addresses[component.name])]
     if what == "retry mode":
-        return [_run_configure(state.host, component.name, "--default-retry-mode", "standard")]
+        return [_configure_tool_step(state.host, component.name, "--default-retry-mode", "standard")]
     return []
 
 
@@ -224,20 +242,20 @@ def ca_files_of(component: Component, cluster_id: str) -> list[str]:
     return [entry.ca_file for entry in cluster_entries(component, cluster_id) if entry.ca_file]
 
 
-def _path_on(host: str, path: str) -> str:
+def _path_for_plan(host: str, path: str) -> str:
     """Return the path as a plan stores it: on this machine it must not depend on the current folder."""
     if host == LOCAL:
         return absolute(path)
     return path
 
 
-def _run_configure(host: str, component: str, *options: str) -> Step:
+def _configure_tool_step(host: str, component: str, *options: str) -> Step:
     says = f"configure-{component} {' '.join(options)}"
     return _step(AccessAction.CONFIGURE_CLIENT, says, ConfigureInputs(host=host, component=component, options=options))
 
 
-def _restrict_mode(host: str, path: str) -> Step:
-    path = _path_on(host, path)
+def _restrict_mode_step(host: str, path: str) -> Step:
+    path = _path_for_plan(host, path)
     return _step(AccessAction.CLOSE_FILE, f"make {path} writable by its owner only", FileInputs(host=host, path=path))
 
 
@@ -251,7 +269,7 @@ def writes_addresses(step: Step) -> bool:
 
 
 @dataclass(frozen=True, kw_only=True)
-class _SilentHosts(Inputs):
+class _UnreachableHostInputs(Inputs):
     """The hosts that a plan for all hosts of a cluster leaves out, because they did not answer."""
 
     silent_hosts: str = "[]"
@@ -261,14 +279,14 @@ class _SilentHosts(Inputs):
 
 
 def with_silent_hosts(last_step: Step, hosts: Sequence[str], cluster_id: str) -> Step:
-    """Return the last step of a plan, with the hosts that the plan leaves out."""
-    silent = _SilentHosts(silent_hosts=json.dumps(hosts), silent_hosts_of=cluster_id)
+    """Return a plan's last step with a record of the hosts that were left out for not answering."""
+    silent = _UnreachableHostInputs(silent_hosts=json.dumps(hosts), silent_hosts_of=cluster_id)
     return replace(last_step, inputs={**last_step.inputs, **silent.stored()})
 
 
-def _check_no_host_is_left(plan: Plan, _: StepResults) -> None:
-    """Fail if hosts were left out, because a script goes on to use them."""
-    silent = _SilentHosts.of(plan.steps[-1].inputs if plan.steps else {})
+def _check_no_host_left_out(plan: Plan, _: StepResults) -> None:
+    """Raise Partial if the finished plan left hosts out, so that a script does not go on to use them."""
+    silent = _UnreachableHostInputs.of(plan.steps[-1].inputs if plan.steps else {})
     if hosts := json.loads(silent.silent_hosts):
         fix = "when they run again: " + Command("client fix", *hosts, cluster=silent.silent_hosts_of)
         raise Partial(f"{some(hosts)} did not answer", "only the other hosts were changed", fix)
@@ -284,11 +302,11 @@ class ClientSteps(Service):
                 AccessAction.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
                 AccessAction.EDIT_ADDRESSES: Runner(self._edit_addresses, lambda _, __: None, uses=client_uses),
                 AccessAction.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
-                AccessAction.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
+                AccessAction.CLOSE_FILE: Runner(self._restrict_file_mode, lambda _, __: None, uses=client_uses),
                 AccessAction.CHECK_CLIENT: Runner(self._check, uses=client_uses),
                 **self.use(KeyPackages).runners,
             },
-            check_result=_check_no_host_is_left,
+            check_result=_check_no_host_left_out,
         )
 
     def run(self, *steps: Step) -> None:
@@ -309,7 +327,7 @@ class ClientSteps(Service):
         self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, edit.addresses, edit.replaces)
         return {}
 
-    def _close_file(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _restrict_file_mode(self, step: Step, _: StepResults) -> Wait[StepResults]:
         file = FileInputs.of(step.inputs)
         yield f"changing the mode of {file.path} on {file.host}"
         self.connection.clients.close_file(file.host, file.path)
@@ -337,7 +355,9 @@ class ClientSteps(Service):
             for cluster in self.account.clusters():
                 self.use(ClientChecks).note_certificates(cluster, state)
         wrong_components = [
-            component.name for component in state.components if component.own_tool and not _is_set(component, expected)
+            component.name
+            for component in state.components
+            if component.own_tool and not _is_configured_as_expected(component, expected)
         ]
         if wrong_components:
             why = f"the configuration is still wrong: {', '.join(wrong_components)}"
@@ -345,7 +365,7 @@ class ClientSteps(Service):
         return {"client": state.host}
 
 
-def _is_set(component: Component, expected: CheckInputs) -> bool:
+def _is_configured_as_expected(component: Component, expected: CheckInputs) -> bool:
     return _has_addresses(component, expected) and _has_certificate(component, expected.certificate)
 
 

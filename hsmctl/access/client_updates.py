@@ -1,6 +1,13 @@
-"""Keeps client hosts configured for a cluster whose HSMs change, or says which hosts are left behind.
+"""Updates the HSM addresses on client hosts while HSMs are added or deleted (`--update-clients`).
 
-A client starts only if one of its addresses is an HSM, and a new HSM gets a new address.
+A client starts only if one of its configured addresses is an HSM, and a new HSM gets a new address.
+`ClientUpdates.choice` takes a plan that changes HSMs and returns two variants: one with steps that update the hosts,
+and one that only warns. In both, the last step reads the hosts again, reports on them and stores their problems for
+`status`.
+
+A host is *outdated* if its addresses are not exactly those of the HSMs, and *stranded* if one of its SDK components has
+no valid address at all. An `OwnEntry` is the entry for this cluster in one component's configuration. A *parked*
+cluster has been scaled to zero HSMs on purpose.
 """
 
 from __future__ import annotations
@@ -73,8 +80,9 @@ class RequiredHosts(StrEnum):
     """The hosts that must have a valid address after an update."""
 
     KNOWN = "known"
+    """The hosts that are known to belong to the cluster."""
     ALL = "all"
-    """Also those that cannot be judged, because nothing says that they had one before."""
+    """Also the hosts that cannot be read, or whose addresses belong to no known cluster."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -88,7 +96,7 @@ class ReportInputs(Inputs):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanChoice:
-    """One change of HSMs, planned in two ways."""
+    """One change of HSMs, planned with updates of the client hosts and without them."""
 
     updating: Plan
     leaving_alone: Plan
@@ -100,18 +108,25 @@ class PlanChoice:
 
 
 @dataclass(frozen=True, slots=True)
-class _Hosts:
-    """What the client hosts of a cluster were found to be, in the order of the context. Others' hosts are left out."""
+class _ClassifiedHosts:
+    """The client hosts of a cluster, grouped by whether they can be updated.
+
+    They are in the order of the settings. The hosts of other clusters appear only in `states`, unless they are
+    unreadable.
+    """
 
     serving: dict[str, list[OwnEntry]] = field(default_factory=dict)
-    """The entries that hsmctl can update."""
+    """By host, the entries for the cluster that a configure tool writes, so that hsmctl can update them."""
     unmanaged: dict[str, list[OwnEntry]] = field(default_factory=dict)
     """The entries for the cluster that no configure tool writes."""
     tunneled: list[str] = field(default_factory=list)
+    """The hosts that connect through a tunnel, whose addresses must not be changed."""
     unowned: list[str] = field(default_factory=list)
     """The hosts with addresses of no known cluster."""
     locked: dict[str, ClientState] = field(default_factory=dict)
+    """Those of the serving hosts whose files hsmctl's login cannot change."""
     unread: dict[str, HsmctlError] = field(default_factory=dict)
+    """The error of each host that could not be read, or has an unreadable configuration."""
     states: list[ClientState] = field(default_factory=list)
     """All hosts that were read."""
 
@@ -136,29 +151,37 @@ class ClientUpdates(Service):
         cluster = self.account.cluster(plan.cluster_id)
         if not has_keys(cluster) or not self._host_names(cluster):
             return None
-        hosts = self._read(cluster)
+        hosts = self._read_and_classify_hosts(cluster)
         if not _creations(plan) and not _remaining_hsms(cluster, _deleted_ids(plan)):
-            parking = _reporting(_with_warnings(plan, _parking_warnings(hosts)), cluster)
-            parking = self._with_reading_host(parking, cluster, hosts)
+            parking = _with_final_report(_with_warnings(plan, _parking_warnings(hosts)), cluster)
+            parking = self._require_host_for_key_checks(parking, cluster, hosts)
             return PlanChoice(updating=parking, leaving_alone=parking)
-        plan = _with_warnings(_with_refusing_hosts(plan, hosts), _skipped_warnings(cluster, hosts))
+        plan = _with_warnings(_with_availability_warnings(plan, hosts), _skipped_warnings(cluster, hosts))
         required = ReportInputs(required_hosts=RequiredHosts.KNOWN)
         if _keeps_size(plan) or not cluster.active_hsms:
             required = ReportInputs(required_hosts=RequiredHosts.ALL)
-        leaving_alone = self._with_reading_host(_leaving_alone(plan, cluster, hosts), cluster, hosts)
+        leaving_alone = self._require_host_for_key_checks(
+            _with_stale_host_warnings(plan, cluster, hosts), cluster, hosts
+        )
         return PlanChoice(
-            updating=_with_last_inputs(_reporting(_updating(plan, hosts), cluster), required),
-            leaving_alone=_reporting(leaving_alone, cluster),
+            updating=_with_last_inputs(_with_final_report(_with_update_steps(plan, hosts), cluster), required),
+            leaving_alone=_with_final_report(leaving_alone, cluster),
         )
 
-    def _with_reading_host(self, plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
-        """Refuse a plan that would stop halfway: the key check before each deletion needs a host that can connect."""
+    def _require_host_for_key_checks(self, plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
+        """Add a failed precondition if the plan would stop halfway for lack of a connected host.
+
+        The keys are checked before each deletion, which needs a host that has the address of a remaining HSM.
+        """
         deleted_ids = _deleted_before_last_key_check(plan)
         if not deleted_ids or not hosts.serving or not self.use(RemovalCheck).reads_keys(cluster):
             return plan
         kept_addresses = _addresses(_remaining_hsms(cluster, deleted_ids))
         configured = {
-            address for entries in hosts.serving.values() for own in entries for address in own.entry.addresses
+            address
+            for entries in hosts.serving.values()
+            for own_entry in entries
+            for address in own_entry.entry.addresses
         }
         if configured & kept_addresses:
             return plan
@@ -173,7 +196,7 @@ class ClientUpdates(Service):
         return replace(plan, preconditions=(*plan.preconditions, obstacle))
 
     def added_to(self, playbook: Playbook) -> Playbook:
-        """Return the playbook for clusters with the update, and with a report on the hosts at the end of a plan."""
+        """Return the cluster playbook, extended by the update step and by the final report on the hosts."""
         update = Runner(self._update, lambda _, __: None, uses=_update_uses)
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
@@ -181,41 +204,44 @@ class ClientUpdates(Service):
 
         def check_result(plan: Plan, results: StepResults) -> None:
             playbook.check_result(plan, results)
-            _check_result(plan, results)
+            _check_no_host_left_behind(plan, results)
 
         return replace(playbook, runners=runners, check_result=check_result)
 
     def _host_names(self, cluster: Cluster) -> tuple[str, ...]:
         return self.connection.host_names(cluster, self.connection.clients.names())
 
-    def _read(self, cluster: Cluster) -> _Hosts:
+    def _read_and_classify_hosts(self, cluster: Cluster) -> _ClassifiedHosts:
         names = self._host_names(cluster)
-        outcomes = dict(each(names, self._look, clock=self.clock))
+        outcomes = dict(each(names, self._read_host_with_retry, clock=self.clock))
         owners = self.use(ClientSetups).ownership()
-        hosts = _Hosts()
+        hosts = _ClassifiedHosts()
         for name in names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):
                 hosts.unread[name] = outcome.error
             else:
                 hosts.states.append(outcome.value)
-                _classify(hosts, outcome.value, cluster, self._with_assignment(owners, outcome.value, cluster))
+                _classify(hosts, outcome.value, cluster, self._with_listed_ownership(owners, outcome.value, cluster))
         return hosts
 
-    def _look(self, host: str) -> ClientState:
+    def _read_host_with_retry(self, host: str) -> ClientState:
         """Read a host, with one retry: a lost connection must not leave it out of the whole change."""
         try:
             return self.connection.clients.look(host)
         except Unreachable:
             return self.connection.clients.look(host)
 
-    def _with_assignment(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
-        """Assign addresses of no known cluster to this one, if the context lists their host only for it.
+    def _with_listed_ownership(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
+        """Count a host's unknown addresses as this cluster's, if the settings list the host only for it.
 
-        A runner without the journal cannot tell otherwise. Only an id counts: other regions reuse names.
+        A machine without the journal, such as a CI runner, cannot tell otherwise. Only a section that is named by the
+        cluster's id counts, because other regions can reuse names.
         """
-        tables = [name for name, table in self.context.cluster.items() if state.host in (table.clients or ())]
-        if tables != [cluster.cluster_id] or owners.clusters_of(state):
+        section_names = [
+            name for name, section in self.context.cluster.items() if state.host in (section.clients or ())
+        ]
+        if section_names != [cluster.cluster_id] or owners.clusters_of(state):
             return owners
         return replace(owners, former=dict.fromkeys(_configured_addresses(state), cluster.cluster_id))
 
@@ -252,38 +278,42 @@ class ClientUpdates(Service):
         client_steps = self.use(ClientSteps)
         state = self.connection.clients.look(host)
         own_entries = _entries_with_own_tool(
-            self._with_assignment(owners, state, cluster).entries(state, cluster.cluster_id)
+            self._with_listed_ownership(owners, state, cluster).entries(state, cluster.cluster_id)
         )
-        outdated = [own for own in own_entries if not _names_exactly(own, hsms)]
+        outdated = [own_entry for own_entry in own_entries if not _has_exact_addresses(own_entry, hsms)]
         if not outdated or not hsms:
             return
-        for own in outdated:
-            addresses = expected_addresses(hsms, own.entry.addresses)
-            client_steps.run(address_step(host, own.component, cluster.cluster_id, addresses))
+        for own_entry in outdated:
+            addresses = expected_addresses(hsms, own_entry.entry.addresses)
+            client_steps.run(address_step(host, own_entry.component, cluster.cluster_id, addresses))
         written = _entries_with_own_tool(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
-        written_by_path = {own.component.path: own for own in written}
-        for own in outdated:
-            now = written_by_path.get(own.component.path)
-            if now is None or not _names_exactly(now, hsms):
-                raise Partial(f"{host}: {own.component.path}", "it still has other addresses")
-            if own.entry.client_certificate and not now.entry.client_certificate:
-                pair = CertificatePaths(own.entry.client_certificate, own.entry.client_key)
-                client_steps.run(*set_certificate(host, own.component.name, pair))
+        written_by_path = {own_entry.component.path: own_entry for own_entry in written}
+        for own_entry in outdated:
+            written_entry = written_by_path.get(own_entry.component.path)
+            if written_entry is None or not _has_exact_addresses(written_entry, hsms):
+                raise Partial(f"{host}: {own_entry.component.path}", "it still has other addresses")
+            if own_entry.entry.client_certificate and not written_entry.entry.client_certificate:
+                pair = CertificatePaths(own_entry.entry.client_certificate, own_entry.entry.client_key)
+                client_steps.run(*set_certificate(host, own_entry.component.name, pair))
 
     def _run_and_report(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Run a step; if it is the last of its plan, then read the hosts and add a report to its results.
+
+        The last step is recognized by the inputs that `_with_final_report` has added.
+        """
         step_results = yield from run(step, results)
         if not ClusterAddresses().stored().keys() <= step.inputs.keys():
             return step_results
         cluster = self.account.cluster(results["cluster_id"])
         hsms = _remaining_hsms(cluster, ())
         if not hsms:  # a parked cluster has no addresses to configure
-            in_order = {Subject(Topic.ADDRESSES, host): () for host in self._host_names(cluster)}
-            remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), in_order)
+            no_problems = {Subject(Topic.ADDRESSES, host): () for host in self._host_names(cluster)}
+            remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), no_problems)
             return step_results
         yield "reading the client hosts"
-        hosts = self._read(cluster)
+        hosts = self._read_and_classify_hosts(cluster)
         required = ReportInputs.of(step.inputs)
-        left_behind = self._left_behind(cluster, hsms, hosts, required)
+        left_behind = self._hosts_without_valid_address(cluster, hsms, hosts, required)
         self._store_problems(cluster, hsms, hosts, left_behind)
         self.use(KeyAvailability).remember(cluster, hosts.states)
         for state in hosts.states:  # another cluster can get the addresses that a host had before
@@ -293,8 +323,8 @@ class ClientUpdates(Service):
             return {**step_results, _LEFT_BEHIND: json.dumps(list(left_behind))}
         return step_results
 
-    def _left_behind(
-        self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts, required: ReportInputs
+    def _hosts_without_valid_address(
+        self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _ClassifiedHosts, required: ReportInputs
     ) -> dict[str, str]:
         """Return the hosts without a valid address, each with its sentence for `status`."""
         addresses = _addresses(hsms)
@@ -304,19 +334,25 @@ class ClientUpdates(Service):
             for host in hosts.unread:
                 sentences[host] = f"{host} could not be read and updated, so it may have no valid HSM address"
         for state in hosts.states:
-            is_adrift = state.host in hosts.unowned and addresses.isdisjoint(_configured_addresses(state))
-            if is_adrift and required.required_hosts and (requires_all or self._is_meant(cluster, state.host)):
+            has_only_unknown_addresses = state.host in hosts.unowned and addresses.isdisjoint(
+                _configured_addresses(state)
+            )
+            if (
+                has_only_unknown_addresses
+                and required.required_hosts
+                and (requires_all or self._is_intended_for_cluster(cluster, state.host))
+            ):
                 sentences[state.host] = f"{state.host} has no address of an HSM in this region, and was not updated"
         for host in _stranded_hosts(hosts, addresses):
             sentences[host] = f"{host} has no valid HSM address, so applications cannot start there"
         return sentences
 
-    def _is_meant(self, cluster: Cluster, host: str) -> bool:
-        """Return whether the context lists the host for this cluster, or has no other."""
+    def _is_intended_for_cluster(self, cluster: Cluster, host: str) -> bool:
+        """Return whether the settings list the host for this cluster, or there is no other cluster."""
         return self.use(ExpectedClients).is_listed_for(cluster, host) or len(self.account.clusters()) == 1
 
     def _store_problems(
-        self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts, left_behind: Mapping[str, str]
+        self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _ClassifiedHosts, left_behind: Mapping[str, str]
     ) -> None:
         """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed."""
         history = self.connection.history
@@ -333,8 +369,8 @@ class ClientUpdates(Service):
             self.use(Rechecks).check(cluster.cluster_id, (Topic.CLIENT, Topic.ADDRESSES))
 
 
-def _check_result(plan: Plan, results: StepResults) -> None:
-    """Fail if hosts were left behind, because a script goes on to use them."""
+def _check_no_host_left_behind(plan: Plan, results: StepResults) -> None:
+    """Raise Partial if hosts were left without a valid address, so that a script does not use them."""
     is_waived = any(check.waiver == ALLOW_STALE and check.waived for check in plan.preconditions)
     if _LEFT_BEHIND in results and not is_waived:
         names = json.loads(results[_LEFT_BEHIND])
@@ -347,18 +383,23 @@ def _check_result(plan: Plan, results: StepResults) -> None:
 
 
 def _keeps_size(plan: Plan) -> bool:
-    """Return whether it scales a cluster to the HSMs that it has."""
+    """Return whether the plan scales a cluster to the size that it already has."""
     return {step.action for step in plan.steps} == {ClusterAction.WAIT_HSM}
 
 
-def _with_refusing_hosts(plan: Plan, hosts: _Hosts) -> Plan:
-    """Name the components that will refuse keys if a plan leaves one HSM, instead of its general warning."""
+def _with_availability_warnings(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
+    """Replace the general warning about a single HSM with the hosts that will then refuse keys.
+
+    The general warning stays if some hosts could not be read or assigned to a cluster.
+    """
     if ONE_HSM_WARNING not in plan.warnings or not hosts.entries:
         return plan
     warnings = [warning for warning in plan.warnings if warning != ONE_HSM_WARNING or hosts.unread or hosts.unowned]
     hosts_by_tools: dict[str, list[str]] = {}
     for host, entries in hosts.entries.items():
-        if tools := [f"configure-{own.component.name}" for own in entries if own.entry.availability_check]:
+        if tools := [
+            f"configure-{own_entry.component.name}" for own_entry in entries if own_entry.entry.availability_check
+        ]:
             hosts_by_tools.setdefault(", ".join(tools), []).append(host)
     for tool_names, names in hosts_by_tools.items():
         warnings.append(
@@ -368,13 +409,14 @@ def _with_refusing_hosts(plan: Plan, hosts: _Hosts) -> Plan:
     return replace(plan, warnings=tuple(warnings))
 
 
-def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
+def _classify(hosts: _ClassifiedHosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
+    """Add one host to the groups of `hosts` that apply to it."""
     own_entries = owners.entries(state, cluster.cluster_id)
     if managed := _entries_with_own_tool(own_entries):
         hosts.serving[state.host] = managed
         if state.locked:
             hosts.locked[state.host] = state
-    if unmanaged := [own for own in own_entries if not own.component.own_tool]:
+    if unmanaged := [own_entry for own_entry in own_entries if not own_entry.component.own_tool]:
         hosts.unmanaged[state.host] = unmanaged
     for component in state.components:
         if component.is_damaged:
@@ -396,23 +438,28 @@ def _configured_addresses(state: ClientState) -> set[str]:
 
 
 def _entries_with_own_tool(own_entries: Sequence[OwnEntry]) -> list[OwnEntry]:
-    return [own for own in own_entries if own.component.own_tool]
+    return [own_entry for own_entry in own_entries if own_entry.component.own_tool]
 
 
-def _names_exactly(own: OwnEntry, hsms: Sequence[Hsm]) -> bool:
-    return set(own.entry.addresses) == set(expected_addresses(hsms, own.entry.addresses))
+def _has_exact_addresses(own_entry: OwnEntry, hsms: Sequence[Hsm]) -> bool:
+    """Return whether an entry has exactly the addresses of these HSMs."""
+    return set(own_entry.entry.addresses) == set(expected_addresses(hsms, own_entry.entry.addresses))
 
 
-def _outdated_hosts(hosts: _Hosts, hsms: Sequence[Hsm]) -> list[str]:
-    return [host for host, entries in hosts.serving.items() if not all(_names_exactly(own, hsms) for own in entries)]
+def _outdated_hosts(hosts: _ClassifiedHosts, hsms: Sequence[Hsm]) -> list[str]:
+    return [
+        host
+        for host, entries in hosts.serving.items()
+        if not all(_has_exact_addresses(own_entry, hsms) for own_entry in entries)
+    ]
 
 
-def _stranded_hosts(hosts: _Hosts, valid_addresses: Collection[str]) -> list[str]:
+def _stranded_hosts(hosts: _ClassifiedHosts, valid_addresses: Collection[str]) -> list[str]:
     """Return the hosts on which a component has none of these addresses."""
     return [
         host
         for host, entries in hosts.entries.items()
-        if any(set(own.entry.addresses).isdisjoint(valid_addresses) for own in entries)
+        if any(set(own_entry.entry.addresses).isdisjoint(valid_addresses) for own_entry in entries)
     ]
 
 
@@ -437,7 +484,10 @@ def _deleted_ids(plan: Plan) -> tuple[str, ...]:
 
 
 def _deleted_before_last_key_check(plan: Plan) -> list[str]:
-    """Return the HSMs that are gone when the keys are checked for the last time, unless that check may fail."""
+    """Return the ids of the HSMs that are already deleted when the keys are checked for the last time.
+
+    A check that the operator has allowed to be skipped does not count.
+    """
     deleted_ids: list[str] = []
     gone_at_check: list[str] = []
     for step in plan.steps:
@@ -449,10 +499,10 @@ def _deleted_before_last_key_check(plan: Plan) -> list[str]:
     return gone_at_check
 
 
-def _updating(plan: Plan, hosts: _Hosts) -> Plan:
+def _with_update_steps(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
     """Add an update before the plan's first deletion, and one after its last creation if no deletion follows."""
     names = [host for host in hosts.serving if host not in hosts.locked]
-    obstacles = tuple(_obstacles(hosts))
+    obstacles = tuple(_cannot_update_checks(hosts))
     if _deletions(plan):
         plan = replace(plan, preconditions=(*plan.preconditions, *obstacles))
     plan = _with_warnings(plan, [f"{host} is not updated: {state.locked}" for host, state in hosts.locked.items()])
@@ -483,8 +533,11 @@ def _update_uses(step: Step, _: StepResults) -> Uses:
     return Uses(clients=tuple(json.loads(UpdateInputs.of(step.inputs).hosts)))
 
 
-def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
-    """Check for hosts that cannot be updated, from which a deletion can take the last valid address."""
+def _cannot_update_checks(hosts: _ClassifiedHosts) -> Iterator[Precondition]:
+    """Yield a failed precondition for each host that cannot be updated.
+
+    A deletion could take the last valid address from such a host.
+    """
     reasons = {host: (state.locked, state.unlock) for host, state in hosts.locked.items()}
     reasons |= {
         host: (str(error), Command("client check", host, cluster=SAME_CLUSTER)) for host, error in hosts.unread.items()
@@ -500,8 +553,11 @@ def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
         )
 
 
-def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
-    """Name the hosts that a plan outdates. Those that it strands go into its title, which is confirmed."""
+def _with_stale_host_warnings(plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
+    """Return the plan with warnings about the hosts that it leaves outdated or stranded.
+
+    Stranded hosts are also named in the title, which the operator confirms.
+    """
     if _keeps_size(plan):
         return plan
     kept_addresses = _addresses(_remaining_hsms(cluster, _deleted_ids(plan)))
@@ -511,17 +567,20 @@ def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
         stranded = _stranded_hosts(hosts, kept_addresses | reused_addresses)
     outdated = [host for host in hosts.serving if host not in stranded]
     if outdated and not reused_addresses:
-        plan = _with_warnings(plan, [f"{', '.join(outdated)} will not be updated; " + _advice(outdated, cluster)])
+        plan = _with_warnings(
+            plan, [f"{', '.join(outdated)} will not be updated; " + _update_advice(outdated, cluster)]
+        )
     if not stranded:
         return plan
-    warning = f"{', '.join(stranded)} will have NO VALID HSM ADDRESS, so applications cannot start there; " + _advice(
-        stranded, cluster
+    warning = (
+        f"{', '.join(stranded)} will have NO VALID HSM ADDRESS, so applications cannot start there; "
+        + _update_advice(stranded, cluster)
     )
     title = f"{plan.title}, leaving {some(stranded)} without a valid HSM address"
     return replace(plan, title=title, warnings=(warning, *plan.warnings))
 
 
-def _advice(names: Sequence[str], cluster: Cluster) -> str:
+def _update_advice(names: Sequence[str], cluster: Cluster) -> str:
     return (
         OptionAdvice("add --update-clients", in_window='tick "Update the client hosts"')
         + ", or run afterwards: "
@@ -529,7 +588,7 @@ def _advice(names: Sequence[str], cluster: Cluster) -> str:
     )
 
 
-def _parking_warnings(hosts: _Hosts) -> Iterator[str]:
+def _parking_warnings(hosts: _ClassifiedHosts) -> Iterator[str]:
     for host, error in hosts.unread.items():
         yield f"client {host} could not be read ({error}); if it serves this cluster, the old addresses stay on it"
     if hosts.serving:
@@ -539,8 +598,8 @@ def _parking_warnings(hosts: _Hosts) -> Iterator[str]:
         )
 
 
-def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
-    """Yield the hosts and files that are never updated."""
+def _skipped_warnings(cluster: Cluster, hosts: _ClassifiedHosts) -> Iterator[str]:
+    """Yield a warning for each host and file that hsmctl will not update."""
     for host, error in hosts.unread.items():
         command = _configure_command([host], cluster)
         yield f"client {host} could not be read ({error}); if it serves this cluster, run afterwards: " + command
@@ -550,11 +609,12 @@ def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
         command = _configure_command([host], cluster)
         yield f"the addresses on client {host} do not show whom it serves; if this cluster, run afterwards: " + command
     for host, entries in hosts.unmanaged.items():
-        paths = [own.component.path for own in entries]
+        paths = [own_entry.component.path for own_entry in entries]
         yield f"no configure tool manages {', '.join(paths)} on client {host}; edit the addresses by hand"
 
 
-def _host_results(cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts) -> Mapping[str, str]:
+def _host_results(cluster: Cluster, hsms: Sequence[Hsm], hosts: _ClassifiedHosts) -> Mapping[str, str]:
+    """Return the step results that tell the operator the state of each host's addresses."""
     texts = dict.fromkeys(hosts.serving, "its addresses are valid")
     for host in _outdated_hosts(hosts, hsms):
         texts[host] = "has a valid address, but is outdated: " + _configure_command([host], cluster)
@@ -573,8 +633,8 @@ def _with_warnings(plan: Plan, warnings: Iterable[str]) -> Plan:
     return replace(plan, warnings=(*plan.warnings, *warnings))
 
 
-def _reporting(plan: Plan, cluster: Cluster) -> Plan:
-    """Return the plan whose last step reports on the hosts."""
+def _with_final_report(plan: Plan, cluster: Cluster) -> Plan:
+    """Add the cluster's present addresses to the last step, which makes that step report on the hosts."""
     return _with_last_inputs(plan, ClusterAddresses(cluster_addresses=tuple(sorted(hsm_addresses(cluster)))))
 
 

@@ -1,4 +1,10 @@
-"""Whether key operations are possible on a client host, and the step that installs the packages they need."""
+"""Checks whether hsmctl can work with keys on a client host, and installs what it needs for that.
+
+*Key operations* are hsmctl's own PKCS#11 calls, which a Python program makes on the host. It needs a PKCS#11 library
+and the packages python-pkcs11 and asn1crypto. `client check` shows the result of `KeyPackages.check`. `client fix`
+installs the packages: their pinned wheels are fetched on this machine and unpacked in the login's home folder, so the
+host needs no root, pip or package index.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +34,8 @@ from hsmctl.token.replicas import entry_replica
 from hsmctl.token.rules.agent_host import NoPython, install_packages_command
 from hsmctl.token.rules.replica import Replica
 
-_SAME_PLAN_SECONDS = 5.0
+_RETRY_DOWNLOAD_AFTER_SECONDS = 5.0
+"""For how long a failed download is not tried again, so that all hosts of one plan share it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +58,7 @@ class _InstallInputs(Inputs):
 
 
 class KeyPackages(Service):
-    """python-pkcs11 and asn1crypto on the client hosts."""
+    """Checks for python-pkcs11 and asn1crypto on client hosts, and installs them."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
@@ -62,11 +69,17 @@ class KeyPackages(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """Return how the step is run. It can be repeated."""
+        """The runner of the installation step, which can safely be repeated."""
         return {AccessAction.INSTALL_PACKAGES: Runner(self._install, lambda _, __: None, uses=_install_uses)}
 
     def check(self, hosts: Sequence[str], seconds: float, cluster_id: str = "") -> tuple[KeyOperations, ...]:
-        """Ask the hosts at the same time. Their libraries are loaded for the cluster; nobody is logged in."""
+        """Return for each host whether key operations are possible, asking all hosts in parallel.
+
+        Each host's PKCS#11 library is loaded for the cluster, but nobody is logged in.
+
+        Args:
+            seconds: The time limit for all hosts together.
+        """
         deadline = self.clock.monotonic() + seconds
         check_host = partial(self._check_host, cluster_id, deadline)
         outcomes = dict(each(hosts, check_host, clock=self.clock, deadline=deadline))
@@ -87,7 +100,7 @@ class KeyPackages(Service):
             Conflict: no host lacks them.
             HsmctlError: a host has no Python that wheels are pinned for, or the wheels cannot be had.
         """
-        pythons = {host: self._python(host) for host in hosts}
+        pythons = {host: self._inspect_python(host) for host in hosts}
         steps = {host: self._step(host, python, folder) for host, python in pythons.items() if python.problem}
         if not steps:
             raise Conflict("nothing to change", f"python-pkcs11 is installed on {some(hosts) or 'every host'}")
@@ -105,7 +118,7 @@ class KeyPackages(Service):
     def steps_if_needed(self, host: str, folder: str) -> tuple[Step, ...]:
         """Return the step for a host that lacks only the packages for key operations; raises the errors of `plan`."""
         try:
-            python = self._python(host)
+            python = self._inspect_python(host)
         except NoPython:
             return ()
         if python.has_library and python.problem and python.wheel_set:
@@ -114,14 +127,14 @@ class KeyPackages(Service):
 
     def _check_host(self, cluster_id: str, deadline: float, host: str) -> KeyOperations:
         try:
-            python = self._python(host)
+            python = self._inspect_python(host)
         except NoPython as error:
             return KeyOperations(host=host, possible=False, says=error.why, fix=error.hint)
         if not python.has_library:
-            says = f"it has no {some(self._libraries(host))}"
+            says = f"it has no {some(self._library_paths(host))}"
             return KeyOperations(host=host, possible=False, says=says, fix="install that PKCS#11 library there")
         if python.problem:
-            fix = install_packages_command(host) if python.wheel_set else _install_by_hand(host, python)
+            fix = install_packages_command(host) if python.wheel_set else _manual_install_advice(host, python)
             return KeyOperations(host=host, possible=False, says=python.problem, fix=fix)
         try:
             for token in self._tokens_on(host, cluster_id):
@@ -133,17 +146,21 @@ class KeyPackages(Service):
         return KeyOperations(host=host, possible=True, says=says)
 
     def _tokens_on(self, host: str, cluster_id: str) -> Sequence[Replica]:
-        """Return the host's entries except those of other clusters, or else CloudHSM's library there."""
+        """Return the configured tokens on a host, except those of other clusters.
+
+        If there are none, return one for CloudHSM's own library on that host.
+        """
         entries = [token for token in self.context.tokens if token.host == host]
         if cluster_id:
             entries = [token for token in entries if token.cluster in ("", cluster_id)]
         implied = Replica(name=host, address=self.connection.libraries.library_address(host), cluster_id=cluster_id)
         return [entry_replica(entry) for entry in entries] or [implied]
 
-    def _python(self, host: str) -> HostPython:
-        return self.connection.clients.python(host, self._libraries(host))
+    def _inspect_python(self, host: str) -> HostPython:
+        """Ask a host about its Python, and whether it has the packages and a PKCS#11 library."""
+        return self.connection.clients.python(host, self._library_paths(host))
 
-    def _libraries(self, host: str) -> list[str]:
+    def _library_paths(self, host: str) -> list[str]:
         """Return the libraries of the tokens on a host, or else CloudHSM's."""
         modules = [token.module for token in self.context.tokens if token.host == host]
         cli = next((client.cli for client in self.context.clients if client.name == host), "")
@@ -158,6 +175,7 @@ class KeyPackages(Service):
         return Step(action=AccessAction.INSTALL_PACKAGES, says=says, inputs=inputs.stored())
 
     def _fetch(self, wheel_set: WheelSet, folder: str | None) -> tuple[bytes, ...]:
+        """Return the contents of the wheels, from the folder or by download; each set is fetched once."""
         with self._fetching:
             if (wheel_set, folder) not in self._contents:
                 contents = read_wheels(wheel_set, Path(folder)) if folder else self._download(wheel_set)
@@ -167,7 +185,7 @@ class KeyPackages(Service):
     def _download(self, wheel_set: WheelSet) -> tuple[bytes, ...]:
         """Download the wheels. The other hosts of a plan share a failure, because pip takes long to give up."""
         failed_at, failure = self._failures.get(wheel_set, (0.0, None))
-        if failure and self.clock.monotonic() - failed_at < _SAME_PLAN_SECONDS:
+        if failure and self.clock.monotonic() - failed_at < _RETRY_DOWNLOAD_AFTER_SECONDS:
             raise failure
         try:
             return download_wheels(wheel_set)
@@ -178,7 +196,7 @@ class KeyPackages(Service):
     def _install(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _InstallInputs.of(step.inputs)
         yield f"sending the wheels to {inputs.host}"
-        python = self._python(inputs.host)
+        python = self._inspect_python(inputs.host)
         if python.problem:
             wheels = self._fetch(_wheel_set(inputs.host, python), inputs.wheels)
             python = self.connection.clients.python(inputs.host, (), wheels)
@@ -201,9 +219,9 @@ def _wheel_set(host: str, python: HostPython) -> WheelSet:
         return python.wheel_set
     libc = "" if python.has_glibc else " without glibc"
     why = f"hsmctl knows no wheels for {python.abi} on {python.machine}{libc}"
-    raise Conflict(f"cannot install python-pkcs11 on {host}", why, _install_by_hand(host, python))
+    raise Conflict(f"cannot install python-pkcs11 on {host}", why, _manual_install_advice(host, python))
 
 
-def _install_by_hand(host: str, python: HostPython) -> str:
+def _manual_install_advice(host: str, python: HostPython) -> str:
     install = (python.path, "-m", "pip", "install", "--user", f"python-pkcs11=={python.pkcs11_version}")
     return f"run as the same user on {host}: {shlex.join(install)}"

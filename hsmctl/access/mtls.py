@@ -1,8 +1,13 @@
-"""Mutual TLS of a cluster: trust anchors, and enforcement without locking clients out.
+"""The service behind the `mtls` commands: trust anchors, and enforcement of mutual TLS.
 
-Enforcement drops every connection without a client certificate at once. So it is refused until these checks pass: every
-HSM has the trust anchors, the anchors and client certificates are valid long enough, two client hosts connect with a
-certificate, the user `admin` can act, and no registered host, KMS or unregistered source would be cut off.
+A *trust anchor* is a CA that the HSMs accept as the issuer of client certificates; its *coverage* is full if every
+connected HSM has it. The `plan_…` methods change nothing and return a `Plan`. `playbook` supplies the methods that
+perform its steps with cloudhsm-cli on a client host.
+
+Enforcement drops every connection without a client certificate at once. So it is refused until several preconditions,
+the *interlocks*, are met: every HSM has the trust anchors, the anchors and client certificates are valid long enough,
+two client hosts connect with a certificate, the user `admin` can act, and no registered host, KMS or unregistered
+source would be cut off.
 """
 
 from __future__ import annotations
@@ -116,16 +121,12 @@ class InterlockInputs(Inputs):
 
 
 class MutualTls(AdminPlans):
-    """Plans and runs the changes of trust anchors and enforcement.
-
-    A trust anchor is the certificate of a CA whose client certificates the HSMs accept. `access` says which admin
-    makes a change, through which client host.
-    """
+    """Reads and changes a cluster's trust anchors and its enforcement of mutual TLS."""
 
     noun = "mtls"
 
     def playbook(self) -> Playbook:
-        """Return how the steps of mTLS plans are run, and how their preconditions are checked again."""
+        """Return the runners for the steps of mTLS plans, and the functions that recheck preconditions."""
         as_admin = partial(Runner, secrets=self.use(Admins).secrets)
         runners: dict[str, Runner] = {
             AccessAction.REGISTER_ANCHOR: as_admin(
@@ -174,7 +175,7 @@ class MutualTls(AdminPlans):
             Conflict: two other anchors are registered already.
         """
         path = absolute(path)
-        certificate = _certificates().anchor(path)
+        certificate = _certificate_checker().anchor(path)
         registered_pems = {anchor.certificate.strip() for anchor in self._anchors(cluster, access.host)}
         if certificate.strip() not in registered_pems and len(registered_pems) >= MAX_ANCHORS:
             raise Conflict(
@@ -216,7 +217,11 @@ class MutualTls(AdminPlans):
         return replace(plan, preconditions=(*plan.preconditions, *host_checks))
 
     def _check_last_anchor(self, cluster: Cluster) -> tuple[str, ...]:
-        """Refuse to take the only trust anchor while mTLS may be enforced; returns a warning if no login can tell."""
+        """Refuse to deregister the only trust anchor while mTLS is enforced.
+
+        If enforcement cannot be read, raise Unreachable; but if no password is stored for reading it, return a warning
+        instead.
+        """
         evidence = self.use(EvidenceChecks).policies(cluster, may_prompt=False)
         if evidence.enforcement == MtlsEnforcement.NONE:
             return ()
@@ -281,7 +286,7 @@ class MutualTls(AdminPlans):
         return replace(precondition, holds=not why, problem=problem, why=why, fix=_FIXES[precondition.key])
 
     def _why_not_met(self, key: str, cluster: Cluster, host: str) -> str:
-        """Return why the precondition `key` is not met, as seen through `host`; empty if it is met."""
+        """Return why the interlock with this key is not met; empty if it is met."""
         if key == KMS:
             return ", ".join(
                 store.name for store in self.connection.key_stores.all() if store.cluster_id == cluster.cluster_id
@@ -297,7 +302,7 @@ class MutualTls(AdminPlans):
         return too_few_hosts(self._certificate_problems(cluster.cluster_id, anchors))
 
     def _expiring_anchors(self, anchors: Sequence[Anchor]) -> str:
-        """Name the trust anchors that expire too soon, or whose expiry cannot be read."""
+        """Describe the trust anchors that expire too soon or cannot be parsed; empty if there are none."""
         valid_until = self.clock.now() + LEAST_LIFE
         expiring = []
         for anchor in anchors:
@@ -307,7 +312,7 @@ class MutualTls(AdminPlans):
         return ", ".join(expiring)
 
     def _certificate_problems(self, cluster_id: str, anchors: Sequence[Anchor]) -> Mapping[str, str]:
-        """Return for each client host why it presents no valid certificate; empty if it does."""
+        """Return for each client host why it presents no valid certificate; the text is empty if it does."""
         hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
         return {host: self._certificate_problem(host, cluster_id, anchors) for host in hosts}
 
@@ -319,7 +324,9 @@ class MutualTls(AdminPlans):
                     return NO_CERTIFICATE
                 pem = self.connection.clients.read(host, path)
                 self.use(CertificateNotes).note_cli_certificate(cluster_id, host, path, pem)
-                _certificates().check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
+                _certificate_checker().check(
+                    pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE
+                )
                 if not console.hsms():
                     return "not connected to any HSM"
         except (Conflict, Unreachable, Denied, UsageError) as error:
@@ -328,7 +335,7 @@ class MutualTls(AdminPlans):
 
     def _expiry(self, certificate: str) -> datetime | None:
         try:
-            return _certificates().ends(certificate)
+            return _certificate_checker().ends(certificate)
         except UsageError:
             return None
 
@@ -395,9 +402,10 @@ class MutualTls(AdminPlans):
 
     def _certificate(self, step: Step) -> str:
         inputs = AnchorInputs.of(step.inputs)
-        return inputs.certificate or _certificates().anchor(inputs.path or "")
+        return inputs.certificate or _certificate_checker().anchor(inputs.path or "")
 
     def _anchor(self, step: Step) -> Anchor | None:
+        """Return the registered anchor with the step's certificate, or None."""
         pem = self._certificate(step).strip()
         return next((anchor for anchor in self._read_and_note_anchors(step) if anchor.certificate.strip() == pem), None)
 
@@ -409,14 +417,14 @@ class MutualTls(AdminPlans):
         return anchors
 
 
-def _certificates() -> ClientCertificates:
+def _certificate_checker() -> ClientCertificates:
     from hsmctl.access.io.client_certificate import ClientCertificates  # loads cryptography
 
     return ClientCertificates()
 
 
 def _with_anchor_file(uses: Callable[[Step, StepResults], Uses]) -> Callable[[Step, StepResults], Uses]:
-    """Add the trust anchor's file to what a step needs, for steps that earlier versions planned."""
+    """Wrap a step's `uses` function so that it also names the anchor's file, if the step has a path."""
 
     def with_file(step: Step, results: StepResults) -> Uses:
         step_uses = uses(step, results)

@@ -1,10 +1,11 @@
-"""The guard of mutual TLS: would each client host still connect after a change?
+"""Checks that each client host could still connect with mutual TLS after a change.
 
-It is asked before mTLS is enforced, a trust anchor is removed or a certificate is configured, and before a host joins
-a cluster or a backup is restored. The change is refused if a host would be cut off. A host in doubt is only named.
+The check runs before mTLS is enforced, a trust anchor is removed or a certificate is configured, and before a host
+joins a cluster or a backup is restored. A cluster's *policy* is its trust anchors and whether mTLS is enforced. A
+`HostTrust` says which of a host's certificates these anchors would reject.
 
-A *policy* is a cluster's trust anchors and whether it enforces mTLS. A `HostTrust` says whether those anchors accept a
-host's certificates, and a `ClientState` is what was read from the host.
+The result is preconditions for the plan. A host that would be cut off gives a failed one, which refuses the change. A
+host for which the answer is uncertain gives one that is marked unknown, which only names it.
 """
 
 from __future__ import annotations
@@ -29,23 +30,26 @@ ALLOW_UNREACHABLE = "--allow-unreachable"
 
 
 class MtlsGuard(Service):
-    """Checks client hosts against a policy. A check returns no precondition if no host is cut off or in doubt."""
+    """Builds the preconditions on mutual TLS; there are none if every host is sure to connect."""
 
     def check_policy(
-        self, cluster: Cluster, afterwards: MtlsPolicy, before: MtlsPolicy | None = None
+        self, cluster: Cluster, new_policy: MtlsPolicy, before: MtlsPolicy | None = None
     ) -> tuple[Precondition, ...]:
-        """Check every registered host against the policy that the cluster will have `afterwards`.
+        """Check every registered host against the policy that applies after a change.
 
-        A certificate that the policy `before` rejects too does not count, because the change does not break it. The
-        change is refused if a host fails to answer. A host for which hsmctl has no login is only named.
+        Unless mTLS is known not to be enforced, a host that does not answer refuses the change. A host on which hsmctl
+        has no login at all is only named.
+
+        Args:
+            before: The policy before the change. If it is given, a certificate that it already rejects is no objection.
         """
         policies = self.use(MtlsPolicies)
 
-        def judge(host: str) -> HostTrust:
+        def judge_host(host: str) -> HostTrust:
             state = self.connection.clients.look(host)
             if self.use(ClientChecks).other_served_clusters(cluster, state):
                 return HostTrust(host=host)
-            trust = policies.trust(state, cluster.cluster_id, afterwards.anchors)
+            trust = policies.trust(state, cluster.cluster_id, new_policy.anchors)
             if before and trust.problems:
                 earlier_problems = policies.trust(state, cluster.cluster_id, before.anchors).problems
                 new_problems = {name: why for name, why in trust.problems.items() if name not in earlier_problems}
@@ -53,7 +57,7 @@ class MtlsGuard(Service):
             return trust
 
         hosts = self.connection.host_names(cluster, self.connection.clients.names())
-        outcomes = dict(each(hosts, judge, clock=self.clock))
+        outcomes = dict(each(hosts, judge_host, clock=self.clock))
         trusts = []
         for host in hosts:
             outcome = outcomes[host]
@@ -63,13 +67,13 @@ class MtlsGuard(Service):
                 trusts.append(outcome.value)
         without_login = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name not in hosts]
         if without_login or any(trust.problems or trust.unread for trust in trusts):
-            afterwards = policies.with_enforcement(cluster, afterwards)
-        checks = _preconditions(trusts, afterwards)
-        if afterwards.is_enforced is not False:  # a host that is down now would be cut off when it returns
+            new_policy = policies.with_enforcement(cluster, new_policy)
+        checks = _preconditions(trusts, new_policy)
+        if new_policy.is_enforced is not False:  # a host that is down now would be cut off when it returns
             fix = "find out why it cannot be read: " + Command("client check", cluster=cluster.cluster_id)
             checks = tuple(replace(check, holds=False, fix=fix) if check.unknown else check for check in checks)
         unreadable = [HostTrust(host=host, unread="hsmctl has no login there") for host in without_login]
-        return (*map(waivable, checks), *_preconditions(unreadable, afterwards))
+        return (*map(waivable, checks), *_preconditions(unreadable, new_policy))
 
     def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:
         """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host."""
@@ -95,11 +99,10 @@ class MtlsGuard(Service):
     def _check_unconnected(
         self, cluster: Cluster, state: ClientState, derived: MtlsPolicy | None, new_path: str
     ) -> tuple[Precondition, ...]:
-        """Check a host of a cluster whose policy cannot be read, because no host connects to it.
+        """Check a host of a cluster to which no host connects, so that its policy cannot be read.
 
-        The change may be the only way to connect again. So it is refused only if the certificate at `new_path` is
-        faulty in itself, for example expired. `derived` is the policy according to the journal, which may be outdated,
-        so a host that it rejects is only in doubt.
+        The change may be the only way to connect again. So it is refused only if the new certificate is faulty in
+        itself. A rejection by the policy that was `derived` from the journal only marks the result as unknown.
         """
         policies = self.use(MtlsPolicies)
         doubt = ""
@@ -130,9 +133,9 @@ class MtlsGuard(Service):
         return tuple(replace(check, fix=fix) for check in _preconditions(trusts, policy))
 
     def add_restore_warnings(self, plan: Plan, backup_id: str) -> Plan:
-        """Add a warning for the hosts of the original cluster that a cluster from this backup would reject.
+        """Return the plan with a warning about the original cluster's hosts that a restore would reject.
 
-        The plan of a restore changes no host, so it is not refused.
+        The plan of a restore sets up no host, so this does not refuse it.
         """
         backup = self.use(Clusters).backup(backup_id)
         checks = self.check_restore(backup, self._read_hosts(backup.source_cluster or backup.cluster_id))
@@ -150,18 +153,14 @@ class MtlsGuard(Service):
 
 
 def waivable(check: Precondition) -> Precondition:
-    """Let the option --allow-unreachable waive a failed check, for a command that has this option."""
+    """Return the check so that the option --allow-unreachable can override it if it has failed."""
     if check.holds:
         return check
     return replace(check, waiver=ALLOW_UNREACHABLE, fix=check.fix + ", or " + waive(ALLOW_UNREACHABLE, "add"))
 
 
 def _preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
-    """Return a failed precondition for the hosts that would be cut off, and a partial one for those in doubt.
-
-    `policy` is None if it is unknown. Unless it says whether mTLS is enforced, a rejected certificate cuts its host
-    off, and a host without a certificate is in doubt.
-    """
+    """Return a failed precondition for the hosts that would be cut off, and an unknown one for doubts."""
     is_enforced = policy.is_enforced if policy else None
     cut_off = []
     doubts = {}

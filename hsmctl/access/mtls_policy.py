@@ -1,9 +1,10 @@
-"""What a cluster asks of its clients for mutual TLS, and whether a client host can offer it.
+"""Finds a cluster's mutual TLS policy, and judges a client host's certificates against it.
 
-That is the cluster's *policy*: its trust anchors, and whether it enforces mTLS.
+The *policy* is the cluster's trust anchors (the CAs of client certificates) and whether mTLS is enforced. `MtlsGuard`
+and `client check` use it to predict whether a host can connect.
 
 The policy is read through a host that connects. If none does, as for a cluster that has yet to be restored, it is
-derived from the original cluster and from the changes in the journal.
+derived from the original cluster and from the changes that hsmctl's journal records.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ from hsmctl.host.rules.mtls import NO_CERTIFICATE, HostTrust, MtlsEnforcement, M
 from hsmctl.sync.evidence_check import EvidenceChecks
 
 _TYPE_WITHOUT_MTLS = "hsm1.medium"
-_UNREADABLE = (Conflict, Denied, Unreachable, UsageError)
+_READ_ERRORS = (Conflict, Denied, Unreachable, UsageError)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Change:
+class _PolicyChange:
     """A change of mutual TLS in the journal."""
 
     at: datetime
@@ -40,18 +41,18 @@ class MtlsPolicies(Service):
     """Reads the policies of clusters and the certificates of client hosts. It changes nothing."""
 
     def current(self, cluster: Cluster) -> MtlsPolicy | None:
-        """Return the policy of a cluster; None if it is unknown.
+        """Return a cluster's present policy, or None if it is unknown.
 
-        This needs no login, so the policy may not say whether mTLS is enforced. `with_enforcement` adds that.
+        No login is used, so `is_enforced` may be None; `with_enforcement` fills it in.
         """
         if cluster.hsm_type == _TYPE_WITHOUT_MTLS:
             return MtlsPolicy(anchors=(), is_enforced=False)
-        if policy := self.account.once(("trust anchors", cluster.cluster_id), partial(self._read, cluster)):
+        if policy := self.account.once(("trust anchors", cluster.cluster_id), partial(self._read_policy, cluster)):
             return policy
         earlier = None
         if cluster.source_backup_id:
-            earlier = self._of_backup_id(cluster.source_backup_id)
-        return _after(earlier, list(self._changes(cluster.cluster_id)))
+            earlier = self._policy_of_backup_id(cluster.source_backup_id)
+        return _apply_changes(earlier, list(self._journal_changes(cluster.cluster_id)))
 
     def with_enforcement(self, cluster: Cluster, policy: MtlsPolicy) -> MtlsPolicy:
         """Add whether mTLS is enforced, unless the policy says so already."""
@@ -60,7 +61,7 @@ class MtlsPolicies(Service):
         return replace(policy, is_enforced=self.is_enforced(cluster))
 
     def is_enforced(self, cluster: Cluster) -> bool | None:
-        """Read whether mTLS is enforced, with the stored password of a crypto user; None if that fails."""
+        """Return whether mTLS is enforced, read with a crypto user's stored password; None if that fails."""
         read = partial(self.use(EvidenceChecks).policies, cluster, may_prompt=False)
         level = self.account.once(("mTLS enforcement", cluster.cluster_id), read).enforcement
         if level not in tuple(MtlsEnforcement):
@@ -71,14 +72,14 @@ class MtlsPolicies(Service):
         """Return the policy that a cluster restored from a backup has; None if it is unknown."""
         original_id = backup.source_cluster or backup.cluster_id
         taken_at = backup.created or self.clock.now()
-        changes = list(self._changes(original_id))
+        changes = list(self._journal_changes(original_id))
         earlier_changes = [change for change in changes if change.at <= taken_at]
         later_changes = [change for change in changes if change.at > taken_at]
         originals = [cluster for cluster in self.account.described() if cluster.cluster_id == original_id]
-        today = self._read(originals[0]) if originals else None
-        if today is None:
-            return _after(None, earlier_changes)
-        return _before(self.with_enforcement(originals[0], today), later_changes, earlier_changes)
+        current_policy = self._read_policy(originals[0]) if originals else None
+        if current_policy is None:
+            return _apply_changes(None, earlier_changes)
+        return _undo_changes(self.with_enforcement(originals[0], current_policy), later_changes, earlier_changes)
 
     def should_answer(self, cluster_id: str) -> bool:
         """Return whether a cluster can have trust anchors, and has an HSM from which to read them."""
@@ -88,9 +89,12 @@ class MtlsPolicies(Service):
     def trust(
         self, state: ClientState, cluster_id: str, anchors: Sequence[str] | None, new_path: str = ""
     ) -> HostTrust:
-        """Judge the certificate of every component of a host, because each has its own configuration.
+        """Judge the certificate of each SDK component of a host, because each has its own configuration.
 
-        `anchors` is None if they are not known. `new_path` is a certificate on the host that replaces all others.
+        Args:
+            anchors: The trust anchors in PEM; None if they are unknown, so that only the certificates themselves are
+                judged.
+            new_path: The path of a certificate on the host that is to replace those of all components.
         """
         from hsmctl.access.io.client_certificate import ClientCertificates  # loads cryptography
 
@@ -105,7 +109,7 @@ class MtlsPolicies(Service):
                 continue
             try:
                 pem = self.connection.clients.read(state.host, path)
-            except _UNREADABLE as error:
+            except _READ_ERRORS as error:
                 unread = str(error)
             else:
                 problems_by_path[path] = ClientCertificates().rejection(pem, anchors, self.clock.now())
@@ -114,28 +118,31 @@ class MtlsPolicies(Service):
         }
         return HostTrust(host=state.host, problems=problems, unread=unread)
 
-    def _read(self, cluster: Cluster) -> MtlsPolicy | None:
-        """Read the trust anchors through any host. If it connects without a certificate, mTLS is not enforced."""
+    def _read_policy(self, cluster: Cluster) -> MtlsPolicy | None:
+        """Read the trust anchors through any client host; return None if that is not possible.
+
+        If that host connects without a certificate, or there are no anchors, mTLS cannot be enforced.
+        """
         if not cluster.active_hsms:
             return None
         try:
             with self.connection.console.open(cluster.cluster_id) as console:
                 anchors = tuple(anchor.certificate for anchor in console.anchors())
                 certificate_path = console.configuration().certificate_of(cluster.cluster_id)
-        except _UNREADABLE:
+        except _READ_ERRORS:
             return None
         if anchors and certificate_path:
             return MtlsPolicy(anchors=anchors)
         return MtlsPolicy(anchors=anchors, is_enforced=False)
 
-    def _of_backup_id(self, backup_id: str) -> MtlsPolicy | None:
+    def _policy_of_backup_id(self, backup_id: str) -> MtlsPolicy | None:
         try:
             backup = self.use(Clusters).backup(backup_id)
-        except _UNREADABLE:  # it has expired
+        except _READ_ERRORS:  # it has expired
             return None
         return self.of_backup(backup)
 
-    def _changes(self, cluster_id: str) -> Iterator[_Change]:
+    def _journal_changes(self, cluster_id: str) -> Iterator[_PolicyChange]:
         """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first."""
         for operation in self.connection.operations.current():
             if operation.plan.noun != "mtls" or operation.target != cluster_id:
@@ -143,8 +150,8 @@ class MtlsPolicies(Service):
             for record in operation.steps:
                 value = record.step.inputs.get("certificate") or record.step.inputs.get("level")
                 if record.changed and value:
-                    at = operation.updated_at or operation.plan.made_at
-                    yield _Change(at=at, action=record.step.action, value=value.strip())
+                    changed_at = operation.updated_at or operation.plan.made_at
+                    yield _PolicyChange(at=changed_at, action=record.step.action, value=value.strip())
 
 
 def certificate_paths(state: ClientState, cluster_id: str) -> dict[str, str]:
@@ -161,8 +168,12 @@ def certificate_paths(state: ClientState, cluster_id: str) -> dict[str, str]:
     return paths
 
 
-def _after(policy: MtlsPolicy | None, changes: Sequence[_Change]) -> MtlsPolicy | None:
-    """Apply changes to a policy. Return None if the policy is unknown and the changes leave no trust anchor."""
+def _apply_changes(policy: MtlsPolicy | None, changes: Sequence[_PolicyChange]) -> MtlsPolicy | None:
+    """Return the policy that results from these changes; None if no trust anchors are known.
+
+    Args:
+        policy: The policy before the changes; None if it is unknown.
+    """
     anchors = [anchor.strip() for anchor in policy.anchors] if policy else []
     is_enforced = policy.is_enforced if policy else None
     for change in changes:
@@ -177,10 +188,13 @@ def _after(policy: MtlsPolicy | None, changes: Sequence[_Change]) -> MtlsPolicy 
     return MtlsPolicy(anchors=tuple(anchors), is_enforced=is_enforced, is_derived=True)
 
 
-def _before(today: MtlsPolicy, later_changes: Sequence[_Change], earlier_changes: Sequence[_Change]) -> MtlsPolicy:
-    """Return the policy of a backup's time, by undoing in `today`'s policy the changes that came later.
+def _undo_changes(
+    current_policy: MtlsPolicy, later_changes: Sequence[_PolicyChange], earlier_changes: Sequence[_PolicyChange]
+) -> MtlsPolicy:
+    """Return the policy of an earlier time, by undoing the later changes in the current policy.
 
-    A later change may only have repeated one of the `earlier_changes`, so those are then applied again.
+    A later change may only have repeated an earlier one, so the earlier changes of the same anchor, or of enforcement,
+    are then applied again.
     """
     undoing_changes = []
     for change in reversed(later_changes):
@@ -196,4 +210,4 @@ def _before(today: MtlsPolicy, later_changes: Sequence[_Change], earlier_changes
     if not changed_values.isdisjoint(MtlsEnforcement):
         changed_values.update(MtlsEnforcement)
     repeated_changes = [change for change in earlier_changes if change.value in changed_values]
-    return _after(today, [*undoing_changes, *repeated_changes]) or today
+    return _apply_changes(current_policy, [*undoing_changes, *repeated_changes]) or current_policy

@@ -1,14 +1,13 @@
-"""The steps that change a user's password, and what they do to the place where it is stored.
+"""Plans and runs the change of an HSM user's password, together with its stored copy.
 
-A *place* is where a password is stored, written as for --sink, such as `file:/media/a/admin`. Steps store it as their
-`sink`. The *context* is the operator's configuration, which names a place for each user. Changes are of two kinds:
+`UserAccounts` passes in the steps that set the password on the HSMs, and this module adds the steps and checks around
+them. A *place* is where a password is stored, such as a file, the keyring or Secrets Manager. A *sink* is the place
+that the option `--sink` or a step names; without any place, the password is typed. The *context* is the active
+configuration, which names each user's usual place.
 
-- A rotation replaces the password in the context's place. It copies the old password, saves a new one as *pending*
-  beside the place, sets that on the HSMs, and only then *promotes* it into the place.
-- Any other change sets a password that is given: one in a place that the operator names, or a typed one.
-
-`access` says which admin makes the change, through which client host. The connection's `breaker` remembers refused
-passwords, so that none is tried twice.
+If that usual place holds a password, the change is a *rotation*: keep a copy of the old password if backups need it,
+*stage* a new one in a pending place beside it, set it on the HSMs, and *promote* it to the usual place. So an
+interruption loses neither password.
 """
 
 from __future__ import annotations
@@ -77,7 +76,7 @@ class TypedInputs(Inputs):
     """Whether a typed password may be the current one."""
 
     must_differ: str | None = None
-    """Set if the typed password must not be the current one. An unlock or a repair may set the current one."""
+    """Set if the typed password must not be the current one; an unlock or a repair may reuse it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,34 +94,33 @@ class PasswordChanges(Service):
     def plan(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], sink: str
     ) -> PasswordPlan:
-        """Plan a rotation, or the setting of a given password.
+        """Return the steps, preconditions and warnings of a password change.
 
-        `setting_steps` set the password on the HSMs; this adds the steps before and after them. `sink` is the place
-        that the operator named, or empty for the context's place.
+        Args:
+            setting_steps: The steps that set the password on the HSMs.
+            sink: The place of the new password from `--sink`; empty for the context's place.
         """
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
         is_contexts_storage = not sink and place not in ("", FROM_CONTEXT)
         if is_contexts_storage and is_filled(passwords.storage(place, user.name)):
             return self._plan_rotation(cluster, access, RoleInputs.of(setting_steps[0].inputs), setting_steps, place)
-        return self._plan_given(cluster, access, user, setting_steps, place)
+        return self._plan_without_rotation(cluster, access, user, setting_steps, place)
 
     def add_stored_password_check(self, plan: Plan, cluster: Cluster, name: str) -> Plan:
         """Require a confirmation if the plan may give a user another password than its applications have.
 
-        This is for plans that set the stored password of the user `name` again, such as an unlock. They need the
-        confirmation if the place is empty, or if its password was refused or may be another cluster's. A password that
-        may only be outdated gets a warning.
+        That is so if the user's place is empty, or its password may be another cluster's or was refused by the HSMs. A
+        password that may only be outdated gets a warning.
 
-        Raises:
-            Conflict: hsmctl has since set a newer password, and stored that elsewhere.
-            Denied: the place of the newer password may not be read.
+        Raises Conflict if hsmctl has since replaced the stored password with one in another place, and Denied if that
+        other place may not be read.
         """
         passwords = self.use(Passwords)
         places = self.use(PasswordPlaces)
         source = places.source(cluster, name)
         place = passwords.place_of(source, name)
-        if all(_prompts(step) for step in plan.steps if step.effect is Effect.CHANGE):
+        if all(_sets_typed_password(step) for step in plan.steps if step.effect is Effect.CHANGE):
             return plan
         stored = places.stored_password(cluster, name, source)
         password = self._saved_password(place, name, cluster)
@@ -171,7 +169,10 @@ class PasswordChanges(Service):
         return replace(plan, warnings=warnings, confirmed_by=plan.confirmation)
 
     def _saved_password(self, place: str, name: str, cluster: Cluster | str) -> Secret | None:
-        """Return the password in a place, or None. A store that fails now may answer when the password is set."""
+        """Return the password in a place; None if there is none, or the place cannot be read now.
+
+        Such a failure is ignored, because the store may answer later, when the password is set.
+        """
         if place:
             with suppress(Conflict, UsageError):
                 return self.use(Passwords).saved(place, name, cluster)
@@ -187,15 +188,19 @@ class PasswordChanges(Service):
             AccessAction.STAGE_PASSWORD: Runner(self._save_pending_password, uses=setting_uses),
             # Only a login shows whether the new password is set; setting it again is harmless.
             AccessAction.CHANGE_PASSWORD: Runner(
-                self._change, _repeat, retry=self._change_again, uses=setting_uses, secrets=self.secrets
+                self._change, _always_repeat, retry=self._resume_change, uses=setting_uses, secrets=self.secrets
             ),
             AccessAction.PROMOTE_PASSWORD: Runner(
-                self._promote, _repeat, retry=self._promote_again, uses=setting_uses, upgrade=_with_copy_suffix
+                self._promote,
+                _always_repeat,
+                retry=self._resume_promotion,
+                uses=setting_uses,
+                upgrade=_with_copy_suffix,
             ),
         }
 
     def secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        """Yield the prompts of a step that sets a password: the admin's login, and a new password that is typed."""
+        """Yield the secrets that a password-setting step may prompt for: the admin's and the new password."""
         user = RoleInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         passwords = self.use(Passwords)
@@ -220,7 +225,7 @@ class PasswordChanges(Service):
     def _plan_rotation(
         self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting_steps: tuple[Step, ...], place: str
     ) -> PasswordPlan:
-        """Plan to replace the password in a place. The place keeps the old one until the HSMs have the new one."""
+        """Plan to replace the password in a place, which keeps the old one until the HSMs have the new one."""
         rotation = self.use(PasswordRotation)
         places = self.use(PasswordPlaces)
         storage = self.use(Passwords).storage(place, user.name)
@@ -243,7 +248,7 @@ class PasswordChanges(Service):
                     + " prints a policy that allows the copy"
                 )
             steps.append(access.step(AccessAction.KEEP_PASSWORD, says, Effect.WAIT, inputs))
-            setting_inputs.update(self._old_password(cluster, user.name, kept_in).stored())
+            setting_inputs.update(self._old_password_inputs(cluster, user.name, kept_in).stored())
         says = f"save a new password in {pending.says}"
         steps.append(access.step(AccessAction.STAGE_PASSWORD, says, Effect.WAIT, inputs))
         steps += [replace(step, inputs={**step.inputs, **setting_inputs}) for step in setting_steps]
@@ -252,7 +257,7 @@ class PasswordChanges(Service):
         preconditions = []
         unfinished_step = rotation.setting_of_pending(storage)
         if unfinished_step and unfinished_step.state is StepState.DONE and _is_own_password(access, user.name):
-            preconditions.append(_unfinished_rotation(user.name, storage))
+            preconditions.append(_unfinished_rotation_check(user.name, storage))
         elif unfinished_step:
             warnings.append(
                 f"an unfinished change may have set the password in {pending.says}; if it has, and {user.name} must"
@@ -266,12 +271,13 @@ class PasswordChanges(Service):
         sole_use = replace(places.sole_use(cluster, user.name, place), fix=fix)
         return PasswordPlan(steps=tuple(steps), preconditions=(sole_use, *preconditions), warnings=tuple(warnings))
 
-    def _plan_given(
+    def _plan_without_rotation(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], place: str
     ) -> PasswordPlan:
-        """Plan to set the password that is in `place`; nothing stored is replaced.
+        """Plan a change that overwrites no stored password.
 
-        If nothing is stored there, a new password is generated and saved. Without a place, the password is typed.
+        The new password is the one in `place`, a generated one if that place is empty, or a typed one if there is no
+        place.
         """
         passwords = self.use(Passwords)
         role = RoleInputs.of(setting_steps[0].inputs).role
@@ -282,7 +288,7 @@ class PasswordChanges(Service):
             if place:
                 warning += "; afterwards, run: " + self.use(PasswordPlaces).own_place_command(cluster, user.name, place)
             warnings.append(warning)
-            old_password = self._old_password(cluster, user.name).stored()
+            old_password = self._old_password_inputs(cluster, user.name).stored()
             setting_steps = tuple(replace(step, inputs={**step.inputs, **old_password}) for step in setting_steps)
         if not place and (_is_own_password(access, user.name) or (user.healthy and not user.mfa)):
             must_differ = TypedInputs(must_differ="yes").stored()
@@ -302,8 +308,8 @@ class PasswordChanges(Service):
         check = access.step(AccessAction.CHECK_PASSWORD, says, Effect.WAIT, inputs)
         return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
-    def _old_password(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:
-        """Return the journal's note of where the old password stays, for those who restore an earlier backup."""
+    def _old_password_inputs(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:
+        """Return the step inputs that record in the journal where the replaced password can be found."""
         old_source = source_text(self.use(PasswordPlaces).source(cluster, name))
         return OldPassword(cluster_id=cluster.cluster_id, name=name, old_source=old_source, kept_in=kept_in)
 
@@ -325,9 +331,9 @@ class PasswordChanges(Service):
             return False
 
     def _check_differs(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Refuse to set the password that the user already has.
+        """Raise Conflict if the password in the step's place is already the user's password.
 
-        The test may cost one failed login, which the change then resets.
+        The test may cost a failed login, but the change that follows resets the count of those.
         """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
@@ -337,7 +343,7 @@ class PasswordChanges(Service):
             is_current = password == self.use(Admins).password(access)
         else:
             yield f"testing the login of {user.name}"
-            is_current = self._is_accepted(access, Login(user.name, password), user.role)
+            is_current = self._is_login_accepted(access, Login(user.name, password), user.role)
         if is_current:
             raise Conflict(
                 f"the password of {user.name} was not changed",
@@ -347,9 +353,9 @@ class PasswordChanges(Service):
         return {}
 
     def _check_typed_differs(self, step: Step, password: Secret) -> Wait[None]:
-        """Refuse a typed password that is known to be the current one.
+        """Raise Conflict if a typed password is known to be the current one.
 
-        That the context stores it is not enough, because the operator may have stored it before setting it.
+        If it equals the stored password, a login decides, because the HSMs may not have that one yet.
         """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
@@ -358,7 +364,7 @@ class PasswordChanges(Service):
             is_current = password == self.use(Admins).password(access)
         elif self._is_stored_in_context(access.cluster_id, user.name, password):
             yield f"testing the login of {user.name}"
-            is_current = self._is_accepted(access, Login(user.name, password), user.role)
+            is_current = self._is_login_accepted(access, Login(user.name, password), user.role)
         if is_current:
             what = f"the password of {user.name} was not changed"
             raise Conflict(what, "the one that was typed is the current one", "type a different password")
@@ -370,8 +376,8 @@ class PasswordChanges(Service):
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink).check()
 
-    def _is_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
-        """Return whether the HSMs accept this login. A password that they have refused is not tried again."""
+    def _is_login_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
+        """Test a login; a password that the HSMs have refused before is not tried again."""
         if self.connection.breaker.has_refused(access.cluster_id, login):
             return False
         with self.connection.console.open(access.cluster_id, access.host) as console:
@@ -403,9 +409,9 @@ class PasswordChanges(Service):
         password = yield from self.new_password(step, earlier_results)
         if TypedInputs.of(step.inputs).must_differ:
             yield from self._check_typed_differs(step, password)
-        return (yield from self._set(step, password))
+        return (yield from self._set_on_hsms(step, password))
 
-    def _change_again(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+    def _resume_change(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Resume a change. An admin who changes its own password may have the new one, so that is tried first.
 
         Raises:
@@ -416,24 +422,28 @@ class PasswordChanges(Service):
         self._check_sole_use(step)
         password = yield from self.new_password(step, earlier_results)
         if not _is_own_password(access, user.name):
-            return (yield from self._set(step, password))
+            return (yield from self._set_on_hsms(step, password))
         if not self.connection.breaker.has_refused(access.cluster_id, Login(access.admin, password)):
             with suppress(PinRefused):
-                return (yield from self._set(step, password, log_in_with=password))
+                return (yield from self._set_on_hsms(step, password, log_in_with=password))
         yield "the new password was rejected; logging in with the old one"
         try:
-            return (yield from self._set(step, password))
+            return (yield from self._set_on_hsms(step, password))
         except PinRefused as error:
             why = "both the old and the new password were rejected; the change may have reached only some HSMs"
             if user.sink:
-                why += f", and the new one is in {self._new_place(step)}"
+                why += f", and the new one is in {self._describe_new_place(step)}"
             fix = "abandon the operation, then: " + Command(
                 "user change-password", user.name, cluster=SAME_CLUSTER, options={"--admin": Blank("OTHER")}
             )
             raise Denied(f"user {user.name}", why, fix) from error
 
-    def _set(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
-        """Set the password on the HSMs. The admin logs in with `log_in_with`, or else with its usual password."""
+    def _set_on_hsms(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
+        """Set the password on the HSMs, and update hsmctl's record of refused passwords.
+
+        Args:
+            log_in_with: The password for the admin's login; None for the usual one.
+        """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
         breaker = self.connection.breaker
@@ -453,7 +463,7 @@ class PasswordChanges(Service):
         return {"user": user.name}
 
     def _promote(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Put the pending password, which the HSMs now have, in the place of the old one."""
+        """Move the pending password to the usual place, first copying the old one if that is still needed."""
         user = RoleInputs.of(step.inputs)
         storage = self._storage(step)
         if FINGERPRINT in earlier_results:
@@ -472,7 +482,7 @@ class PasswordChanges(Service):
         yield from self.use(PasswordRotation).promote(storage, password)
         return results
 
-    def _promote_again(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+    def _resume_promotion(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Resume a promotion. For an earlier version's operation, it is done if no password is pending."""
         storage = self._storage(step)
         if FINGERPRINT not in earlier_results and storage.pending().read() is None:
@@ -484,7 +494,8 @@ class PasswordChanges(Service):
         user = RoleInputs.of(step.inputs)
         return self.use(Passwords).storage(user.sink, user.name)
 
-    def _new_place(self, step: Step) -> str:
+    def _describe_new_place(self, step: Step) -> str:
+        """Describe where the step's new password is stored, for a message."""
         user = RoleInputs.of(step.inputs)
         if user.rotate:
             return self._storage(step).pending().says
@@ -492,20 +503,20 @@ class PasswordChanges(Service):
 
 
 def log_out_advice(name: str, role: Role) -> str:
-    """Return what ends the logins of a user, so that its password can be changed."""
+    """Return advice on how to end a user's logins, so that its password can be changed."""
     if role is Role.CRYPTO_USER:
         return f"stop the applications that use {name}; to avoid an outage, see hsmctl help users"
     return f"end all other sessions of {name}"
 
 
 def setting_uses(step: Step, earlier_results: StepResults) -> Uses:
-    """Return the hosts, files and keyring entries that a step needs to set a password."""
+    """Return the host, files and keyring entries that a step needs in which an admin sets a password."""
     admin = admin_uses(step, earlier_results)
     place = place_uses(step.inputs.get("sink", ""))
     return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
-def _unfinished_rotation(name: str, storage: PasswordStorage) -> Precondition:
+def _unfinished_rotation_check(name: str, storage: PasswordStorage) -> Precondition:
     """Return the refusal of a rotation while the admin's own password is still pending from an earlier one.
 
     The admin would log in with its old password, and the rotation would overwrite the only copy of the current one.
@@ -520,7 +531,7 @@ def _unfinished_rotation(name: str, storage: PasswordStorage) -> Precondition:
     )
 
 
-def _prompts(step: Step) -> bool:
+def _sets_typed_password(step: Step) -> bool:
     """Return whether a step sets a password that is typed, whatever the context stores."""
     return step.action in (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA) and not step.inputs.get("sink")
 
@@ -530,10 +541,10 @@ def _is_own_password(access: AdminAccess, name: str) -> bool:
     return access.admin.lower() == name.lower()
 
 
-def _repeat(_: Step, __: StepResults) -> None:
+def _always_repeat(_: Step, __: StepResults) -> None:
     """Report a step as not done, so that it runs again; this is for steps that can be repeated without harm."""
 
 
 def _with_copy_suffix(step: Step, plan: Plan) -> Step:
-    """Give a step that an earlier version planned the suffix for a copy of the old password."""
+    """Add the suffix for the old password's copy to a step that an earlier version stored without it."""
     return replace(step, inputs={"copy_suffix": dated_suffix(plan.made_at), **step.inputs})

@@ -1,4 +1,10 @@
-"""Quorum approvals of a cluster: status, and plans to register approvers and to set quorum values."""
+"""The service behind the `quorum` commands: reads the quorum, registers approvers and sets values.
+
+A quorum *service* is a group of HSM commands, such as user management, and its *value* is the number of approvals that
+they need. An *approver* is a user who has registered a signing key. The `plan_…` methods change nothing and return a
+`Plan`; `playbook` supplies the methods that perform its steps with cloudhsm-cli on a client host. Collecting the
+approvals for a change is done in `cluster/approvals.py`.
+"""
 
 from __future__ import annotations
 
@@ -36,10 +42,12 @@ class QuorumState:
     cluster_id: str
     host: str
     active: int
+    """The number of ACTIVE HSMs."""
     connected: int
+    """The number of HSMs that the host is connected to."""
     values: QuorumValues
     tokens: Sequence[QuorumToken] | None
-    """None if the cluster lists them only to a logged-in user."""
+    """The open quorum tokens; None if the cluster lists them only to a logged-in user."""
     admins: tuple[HsmUser, ...]
 
 
@@ -69,16 +77,16 @@ class TokenDeletionInputs(Inputs):
     """Whose open tokens are deleted."""
 
     everybody: str
-    """Empty for those of the admin alone."""
+    """Not empty to delete the tokens of all users; empty for only those of the admin who logs in."""
 
 
 class Quorums(AdminPlans):
-    """Approvals of clusters."""
+    """Reads and changes the quorum settings of clusters."""
 
     noun = "quorum"
 
     def playbook(self) -> Playbook:
-        """How the steps of quorum plans are run."""
+        """Return the runners for the steps of quorum plans, and the functions that recheck preconditions."""
         # A registration does not show its key, so register and delete are simply repeated after an interruption.
         admin_secrets = self.use(Admins).secrets
         runners: dict[str, Runner] = {
@@ -167,9 +175,11 @@ class Quorums(AdminPlans):
     def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
         access = AdminAccess.of(step.inputs)
         approver = ApproverInputs.of(step.inputs)
-        factor = self.use(Admins).signing_key(approver.key)
-        yield from self.use(Admins).act(step, None, lambda session, _: session.register_approver(factor), approver.role)
-        return registration(access.cluster_id, access.admin.lower(), factor.public_key)
+        signing_key = self.use(Admins).signing_key(approver.key)
+        yield from self.use(Admins).act(
+            step, None, lambda session, _: session.register_approver(signing_key), approver.role
+        )
+        return registration(access.cluster_id, access.admin.lower(), signing_key.public_key)
 
     def _registration_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         approver = ApproverInputs.of(step.inputs)
@@ -186,7 +196,7 @@ class Quorums(AdminPlans):
         return inputs.results
 
     def _is_set(self, step: Step, _: StepResults) -> StepResults | None:
-        """The value, if it is already set."""
+        """Return the step's results if the value is already set, and None if the step must run."""
         inputs = QuorumValueInputs.of(step.inputs)
         with self._open_console(step) as console:
             values, _tokens = console.quorum()
@@ -201,7 +211,7 @@ class Quorums(AdminPlans):
 
 
 def _approvals_text(value: int | None) -> str:
-    """The approvals that a service needs, in words."""
+    """Describe a quorum value: 0 is "off", and None means that the HSMs disagree."""
     if value is None:
         return "different on each HSM"
     if value:

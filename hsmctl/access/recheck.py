@@ -1,4 +1,9 @@
-"""Checks the known problems of a cluster again after a repair, so that no command goes on reporting what was fixed."""
+"""Checks a cluster's known problems again after a change that may have repaired them.
+
+Checks store the problems that they find, and `status` reports them until a later check no longer sees them. So
+`Rechecks.after` is called when a plan has finished, and repeats only the checks that have an open problem which that
+plan could fix. A `Topic` is the part of the cluster that a problem is about, such as users or keys.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,7 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 EVERYTHING = tuple(Topic)
-_REPAIRS = {
+_REPAIRABLE_TOPICS = {
     "client": (Topic.CLIENT, Topic.ADDRESSES, Topic.LOGIN, Topic.CHECK),
     "key": (Topic.KEYS,),
     "mtls": (Topic.POLICIES, Topic.ENFORCEMENT, Topic.LOGIN, Topic.CHECK),
@@ -29,31 +34,34 @@ _REPAIRS = {
     "sync": (Topic.KEYS,),
     "user": (Topic.USERS, Topic.POLICIES, Topic.LOGIN, Topic.CHECK),
 }
-"""The topics that the plans of a noun can repair."""
-_WITH_LOGIN = {Topic.KEYS, Topic.LOGIN, Topic.ENFORCEMENT}
+"""For each command group (a plan's `noun`), the topics that its plans can repair."""
+_TOPICS_NEEDING_LOGIN = {Topic.KEYS, Topic.LOGIN, Topic.ENFORCEMENT}
 
 _logger = logging.getLogger(__name__)
 
 
 class Rechecks(Service):
-    """Asks the cluster only if a problem is known, and never for a password. If that fails, the problems stay."""
+    """Repeats checks for known problems, without ever prompting for a password.
+
+    If a check fails, that is only logged, and the problems stay open.
+    """
 
     def after(self, plan: Plan) -> None:
-        """Check what a finished plan can have repaired."""
-        if plan.noun not in _REPAIRS:
+        """Recheck the open problems that this finished plan may have repaired."""
+        if plan.noun not in _REPAIRABLE_TOPICS:
             return
         try:
-            cluster_ids = self._clusters_of(plan)
+            cluster_ids = self._affected_cluster_ids(plan)
         except HsmctlError as error:
             _logger.warning("could not recheck the known problems: %s", error)
             return
         for cluster_id in cluster_ids:
-            if plan.noun != "key" or _is_about_one_of(plan, self._findings(cluster_id)):
-                self.check(cluster_id, _REPAIRS[plan.noun], logged_in=plan.noun == "sync")
+            if plan.noun != "key" or _names_key_with_problem(plan, self._open_findings(cluster_id)):
+                self.check(cluster_id, _REPAIRABLE_TOPICS[plan.noun], logged_in=plan.noun == "sync")
 
     def check(self, cluster_id: str, topics: Collection[Topic], *, logged_in: bool = False) -> None:
         """Check those of the topics that have a problem; `logged_in` says that the password was typed already."""
-        findings = [finding for finding in self._findings(cluster_id) if finding.subject.topic in topics]
+        findings = [finding for finding in self._open_findings(cluster_id) if finding.subject.topic in topics]
         to_check = {finding.subject.topic for finding in findings}
         if not to_check:
             return
@@ -67,15 +75,15 @@ class Rechecks(Service):
             deadline = end_of_limit(self.clock)
             if Topic.CHECK in to_check and may_log_in:
                 self.use(SyncChecks).check_cluster(cluster, levels, deadline=deadline)
-            elif to_check & {Topic.USERS, Topic.POLICIES, *_WITH_LOGIN}:
-                if not (may_log_in and to_check & _WITH_LOGIN):
+            elif to_check & {Topic.USERS, Topic.POLICIES, *_TOPICS_NEEDING_LOGIN}:
+                if not (may_log_in and to_check & _TOPICS_NEEDING_LOGIN):
                     levels -= {EvidenceLevel.LOGIN}
                 self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, may_prompt=True)
         except HsmctlError as error:
             _logger.warning("could not recheck the known problems of %s: %s", cluster_id, error)
 
-    def _clusters_of(self, plan: Plan) -> Sequence[str]:
-        """Return the cluster of a plan. One for a client host names none, and can concern all."""
+    def _affected_cluster_ids(self, plan: Plan) -> Sequence[str]:
+        """Return the ids of the clusters that a plan can affect; a plan for a client host can affect all."""
         if plan.cluster_id:
             return (plan.cluster_id,)
         if plan.noun != "client" or not plan.account:
@@ -89,12 +97,12 @@ class Rechecks(Service):
             return False
         return all(is_stored(context.passwords.get(user.lower())) for user in context.crypto_users)
 
-    def _findings(self, cluster_id: str) -> list[Finding]:
+    def _open_findings(self, cluster_id: str) -> list[Finding]:
         memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
         return [problem.finding for problem in unclosed(memory.observations)]
 
     def _probe(self, cluster: Cluster, findings: Sequence[Finding]) -> None:
-        """Test again from the clients whose last test failed."""
+        """Repeat the network probe from the clients whose last probe failed."""
         clients = sorted({finding.name for finding in findings if finding.subject.topic is Topic.PROBE})
         deadline = end_of_limit(self.clock)
         list(
@@ -103,13 +111,15 @@ class Rechecks(Service):
 
     def _check_clients(self, cluster: Cluster, findings: Sequence[Finding]) -> None:
         """Check the client hosts that have a problem."""
-        troubled = {finding.name for finding in findings if finding.subject.topic in (Topic.CLIENT, Topic.ADDRESSES)}
-        hosts = [name for name in self.connection.clients.names() if name in troubled]
+        hosts_with_problems = {
+            finding.name for finding in findings if finding.subject.topic in (Topic.CLIENT, Topic.ADDRESSES)
+        }
+        hosts = [name for name in self.connection.clients.names() if name in hosts_with_problems]
         if hosts:  # no names would mean all hosts
             list(self.use(ClientChecks).check(cluster, hosts, seconds=seconds_left(), connect=True))
 
 
-def _is_about_one_of(plan: Plan, findings: Sequence[Finding]) -> bool:
+def _names_key_with_problem(plan: Plan, findings: Sequence[Finding]) -> bool:
     """Return whether the plan names a key with a problem. Listing all keys after every change would be slow."""
     # A step names its key by the key-reference, or by the label, as text or in hex.
     step_inputs = {text for step in plan.steps for text in step.inputs.values() if text}

@@ -1,4 +1,8 @@
-"""The commands of cloudhsm-cli that an operator types for the steps of a plan, where hsmctl cannot run them."""
+"""Translates the steps of a plan into the cloudhsm-cli commands that an operator would type.
+
+On some client hosts hsmctl cannot drive the interactive mode of cloudhsm-cli. A plan that needs it is then refused, and
+shows these commands so that the operator can make the change by hand.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +27,11 @@ _TEMPLATES: Mapping[str, tuple[str, ...]] = {
     AccessAction.DEREGISTER_ANCHOR: ("cluster mtls deregister-trust-anchor --certificate-reference {reference}",),
     AccessAction.SET_ENFORCEMENT: ("cluster mtls set-enforcement --level {level}",),
 }
-"""The fields are inputs of the step."""
+"""The commands for each kind of step; the placeholders are filled from the step's inputs."""
 
 
 def typed_commands(steps: Iterable[Step]) -> list[str]:
-    """Return the commands that the user of a plan types after the login."""
+    """Return the commands that perform these steps, to be typed after the login."""
     lines = []
     for step in steps:
         if step.action == AccessAction.DELETE_TOKENS:

@@ -1,8 +1,14 @@
-"""The users of a cluster: listing them, and plans to change them.
+"""The service behind the `user` commands: lists a cluster's HSM users, and plans and runs changes.
+
+The `plan_…` methods change nothing and return a `Plan`. `playbook` supplies the methods that perform its steps; after
+an interruption, a `_find_…` method returns the results of a step that has already happened, or None. `access` says
+which client host and which admin make the change. A *sink* or *place* is where a password is stored. Passwords are read
+or asked for when a step runs; no plan contains them.
 
 CloudHSM does not repair users. cloudhsm-cli changes only the HSMs that it is connected to, and an HSM that misses a
 change stays different. So every plan first checks that all HSMs are connected, and ends with a check of the user's
-coverage. Passwords are read or asked for when a step runs; no plan contains them.
+*coverage*, that is, whether every HSM has the user. A user's `troubles` are its defects, such as being locked or
+missing on some HSMs.
 """
 
 from __future__ import annotations
@@ -46,12 +52,14 @@ from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 
 AGAIN = timedelta(minutes=15)
-"""When the coverage should be checked again: an HSM that is added now gets its users from an earlier snapshot."""
-_SETTING = (AccessAction.CREATE_USER, AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
+"""How long after a change the operator should check the coverage again. An HSM that is added in the meantime gets its
+users from an earlier snapshot."""
+_PASSWORD_SETTING_ACTIONS = (AccessAction.CREATE_USER, AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
 """The steps that set a password."""
 _GONE = "gone"
+"""The value of the step result `coverage` for a user whom no connected HSM has."""
 _REFUSAL = "refusal"
-"""The result of a deletion that some HSMs made and others did not: cloudhsm-cli's error."""
+"""The name of the step result with cloudhsm-cli's error if only some HSMs made a deletion."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,17 +78,17 @@ class Users:
 
     @property
     def mark(self) -> Mark:
-        """Return the sign of the worst user; if all are healthy, whether every HSM was seen."""
-        troubled_marks = [user.mark for user in self.users if not user.healthy]
-        if troubled_marks:
-            return min(troubled_marks, key=list(Mark).index)
+        """The status symbol of the worst user; if all are healthy, it shows whether every HSM was read."""
+        unhealthy_marks = [user.mark for user in self.users if not user.healthy]
+        if unhealthy_marks:
+            return min(unhealthy_marks, key=list(Mark).index)
         if self.connected < self.active + self.degraded:
             return Mark.PARTIAL
         return Mark.REPORTED
 
 
 class UserAccounts(AdminPlans):
-    """Users of clusters."""
+    """Reads and changes the users of clusters through cloudhsm-cli on a client host."""
 
     noun = "user"
 
@@ -111,7 +119,10 @@ class UserAccounts(AdminPlans):
         )
 
     def _starting(self, plan: Plan) -> Plan:
-        """Let a plan that can save a password start only if its admin's password is at hand."""
+        """Read the admin's password before a plan starts that can save a password, and return the plan.
+
+        If the admin's password is not available, the plan thus fails before anything is saved.
+        """
         saving_steps = [step for step in plan.steps if step.inputs.get("sink")]
         if saving_steps:
             self.use(Admins).read_credentials(AdminAccess.of(saving_steps[0].inputs))
@@ -135,7 +146,10 @@ class UserAccounts(AdminPlans):
             )
 
     def check(self, cluster: Cluster, host: str | None = None) -> tuple[Users, CoverageReport]:
-        """List the users as `list` does, judge them, and store what was seen."""
+        """List the users, check them for defects, and store the findings for `status`.
+
+        Returns the listing and the report of the check.
+        """
         checks = self.use(EvidenceChecks)
         memory = checks.recall(cluster)
         listing = self.list(cluster, host)
@@ -196,10 +210,12 @@ class UserAccounts(AdminPlans):
         return add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
 
     def plan_password(self, cluster: Cluster, access: AdminAccess, name: str, sink: str = "") -> Plan:
-        """Plan to set a password, which also unlocks the user: that of `sink`, else a new one in the context's place.
+        """Plan to set a user's password, which also unlocks the user.
 
-        Raises:
-            Conflict: there is no such user, or HSMs disagree about its role.
+        The password is that of `sink` if one is given. Otherwise a new one is saved in the context's place, or typed if
+        there is no such place.
+
+        Raises Conflict if there is no such user, or HSMs disagree about its role.
         """
         user = self._find(cluster, access, name)
         self.use(PasswordPlaces).check_sink(cluster, user.name, sink)
@@ -238,7 +254,7 @@ class UserAccounts(AdminPlans):
             raise Denied(f"user {KMS_USER}", "KMS cannot use a user who ever had MFA", "enable MFA for other users")
         key = planned_key(key)
         signing_keys = self.use(UserSigningKeys)
-        steps = (*signing_keys.enrolment_steps(access, user, _role(user), key), _check_step(access, user.name))
+        steps = (*signing_keys.enrolment_steps(access, user, _require_role(user), key), _check_step(access, user.name))
         plan = self._user_plan(cluster, access, f"enable MFA for {user.name}", steps, _effects_on_approver(user))
         plan = self.use(PasswordChanges).add_stored_password_check(plan, cluster, user.name)
         warnings = (*_mfa_warnings(user, users), *plan.warnings)
@@ -266,7 +282,7 @@ class UserAccounts(AdminPlans):
         """
         users = self.list(cluster, access.host).users
         user = find(users, name)
-        _check_order(users, access.admin)
+        _check_admin_is_healthy(users, access.admin)
         if Trouble.ROLE in user.troubles and role is None:
             raise UsageError(f"user {user.name}", "its role differs between HSMs", "give the correct role with --role")
         steps = self._keeping_access(cluster, access, user, _repair_steps(access, user, role))
@@ -285,8 +301,8 @@ class UserAccounts(AdminPlans):
             raise Conflict(
                 f"user {user.name}", "every connected HSM has it", Command("user list", cluster=SAME_CLUSTER)
             )
-        _check_order(users, access.admin)
-        steps = (_replicate_step(access, user.name, _role(user)), _access_check_step(access, user))
+        _check_admin_is_healthy(users, access.admin)
+        steps = (_replicate_step(access, user.name, _require_role(user)), _access_check_step(access, user))
         return self._repair_plan(cluster, access, f"replicate user {user.name}", steps, ChangeEffects(user=user.name))
 
     def _find(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
@@ -310,12 +326,17 @@ class UserAccounts(AdminPlans):
     def _keeping_access(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, steps: Sequence[Step], sink: str = ""
     ) -> tuple[Step, ...]:
-        """Return steps that set a password, then those that give back the user's MFA and registration, and a check."""
+        """Return the steps that set a password, followed by those that restore access, and a final check.
+
+        Setting a password can end the user's MFA and registration as an approver. Both are restored if the user's key
+        is available.
+        """
         steps = [self._with_password_place(step, sink, cluster) for step in steps]
         restoring_steps = self.use(UserSigningKeys).restoring_steps(access, user, steps)
         return (*steps, *restoring_steps, _access_check_step(access, user))
 
     def _create(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Create the user. If some HSMs already have it, use its current password instead of a new one."""
         inputs = CreationInputs.of(step.inputs)
         name = inputs.name
         role = inputs.role
@@ -343,7 +364,7 @@ class UserAccounts(AdminPlans):
             yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
 
     def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return the user, if every HSM has it. Otherwise the step runs again and creates it on the others."""
+        """Return the step's results if every HSM has the user; with None the step creates it on the others."""
         user = self._user(step)
         if user and user.coverage == FULL:
             return {"user": user.name}
@@ -402,15 +423,15 @@ class UserAccounts(AdminPlans):
         lost_access: StepResults = {}
         if user is None:
             if not inputs.gone:
-                raise _missed_change(inputs.name, "the user does not exist")
+                raise _missed_change_error(inputs.name, "the user does not exist")
             coverage = _GONE
         else:
             if not inputs.gone and user.coverage != FULL:
-                raise _missed_change(inputs.name, f"coverage {user.coverage}")
+                raise _missed_change_error(inputs.name, f"coverage {user.coverage}")
             coverage = user.coverage
             lost_access = losses(user, had_mfa=bool(inputs.had_mfa), was_approver=bool(inputs.was_approver))
-        look_again_at = self.clock.now() + AGAIN
-        return {"coverage": coverage, "look_again_at": f"{look_again_at:%Y-%m-%d %H:%M} UTC", **lost_access}
+        recheck_at = self.clock.now() + AGAIN
+        return {"coverage": coverage, "look_again_at": f"{recheck_at:%Y-%m-%d %H:%M} UTC", **lost_access}
 
     def _as_admin(self, step: Step, act: Act) -> Wait[None]:
         """Log the admin in, collect approvals if needed, and run the change in the same session."""
@@ -424,7 +445,7 @@ class UserAccounts(AdminPlans):
 
     def _with_password_place(self, step: Step, sink: str, cluster: Cluster) -> Step:
         """Return the step with the place of the password that it sets, if it sets one and that is not typed."""
-        if step.action not in _SETTING or {"current", "rotate"} & step.inputs.keys():
+        if step.action not in _PASSWORD_SETTING_ACTIONS or {"current", "rotate"} & step.inputs.keys():
             return step
         user = RoleInputs.of(step.inputs)
         passwords = self.use(Passwords)
@@ -436,17 +457,16 @@ class UserAccounts(AdminPlans):
         return replace(step, says=says, inputs={**step.inputs, "sink": place})
 
 
-def _missed_change(name: str, state: str) -> Partial:
+def _missed_change_error(name: str, state: str) -> Partial:
     return Partial(
         f"user {name}", f"the change is not on every HSM: {state}", Command("user repair", name, cluster=SAME_CLUSTER)
     )
 
 
 def _check_deleted(plan: Plan, results: StepResults) -> None:
-    """Say what a deletion has left. Its operation is closed by now, so that it blocks neither way out.
+    """Raise Partial if an HSM still has, or may have, a user that the finished plan was to delete.
 
-    Raises:
-        Partial: an HSM still has the user, or may have it.
+    This runs after the operation is closed, so that the operation blocks neither a repair nor another deletion.
     """
     last_step = plan.steps[-1]
     if last_step.action != AccessAction.CHECK_USER:
@@ -476,7 +496,7 @@ def _check_deleted(plan: Plan, results: StepResults) -> None:
 
 
 def _deletion_risk(operation: Operation) -> str:
-    """Return what an interrupted deletion may have left."""
+    """Return a warning if an interrupted operation may have deleted a user from only some HSMs."""
     for record in operation.left:
         if record.step.action == AccessAction.DELETE_USER and record.changed:
             return f"user {DeletionInputs.of(record.step.inputs).name} may be deleted from some HSMs only"
@@ -495,7 +515,7 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
         wrong_role = Role.ADMIN if role is Role.CRYPTO_USER else Role.CRYPTO_USER
         return (_delete_step(access, user.name, wrong_role), _replicate_step(access, user.name, role))
     if Trouble.COVERAGE in user.troubles:
-        return (_replicate_step(access, user.name, _role(user)),)
+        return (_replicate_step(access, user.name, _require_role(user)),)
     if user.mfa == INCONSISTENT:
         return (_remove_mfa_step(access, user),)
     if _is_locked(user):
@@ -507,7 +527,7 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
 
 def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
     """Return the steps that set a password. A locked user's MFA is disabled first: it would block the change."""
-    inputs = RoleInputs(name=user.name, role=_role(user))
+    inputs = RoleInputs(name=user.name, role=_require_role(user))
     change = access.step(AccessAction.CHANGE_PASSWORD, f"set the password of {user.name}", Effect.CHANGE, inputs)
     if user.mfa and _is_locked(user):
         return (_remove_mfa_step(access, user), change)
@@ -516,11 +536,16 @@ def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
 
 def _remove_mfa_step(access: AdminAccess, user: HsmUser) -> Step:
     says = f"disable MFA for {user.name}, which also sets the password"
-    return access.step(AccessAction.REMOVE_MFA, says, Effect.CHANGE, RoleInputs(name=user.name, role=_role(user)))
+    return access.step(
+        AccessAction.REMOVE_MFA, says, Effect.CHANGE, RoleInputs(name=user.name, role=_require_role(user))
+    )
 
 
 def _replicate_step(access: AdminAccess, name: str, role: Role) -> Step:
-    """Create the user on the HSMs that lack it. Another password there would differ from the other HSMs."""
+    """Return the step that creates the user on the HSMs that lack it.
+
+    It uses the current password, because another one would differ from that on the other HSMs.
+    """
     says = f"create {name} on the HSMs that lack it, with its current password"
     return access.step(
         AccessAction.CREATE_USER, says, Effect.CHANGE, CreationInputs(name=name, role=role, current="yes")
@@ -528,7 +553,7 @@ def _replicate_step(access: AdminAccess, name: str, role: Role) -> Step:
 
 
 def _delete_steps(access: AdminAccess, user: HsmUser) -> Sequence[Step]:
-    """Delete the user with its role, or with both roles if HSMs disagree."""
+    """Return the step that deletes the user, or one for each role if HSMs disagree about the role."""
     roles = tuple(map(str, Role)) if user.role == INCONSISTENT else (user.role,)
     return tuple(_delete_step(access, user.name, role) for role in roles)
 
@@ -539,6 +564,7 @@ def _delete_step(access: AdminAccess, name: str, role: str) -> Step:
 
 
 def _check_step(access: AdminAccess, name: str, *, gone: bool = False) -> Step:
+    """Return the step that checks that every HSM has the user, or with `gone` that none has."""
     if gone:
         says = f"check that {name} is deleted from every HSM"
         inputs = CoverageInputs(name=name, gone="yes")
@@ -605,7 +631,7 @@ def _kms_warnings(effects: ChangeEffects) -> tuple[str, ...]:
     return ("KMS needs this password before it can connect: " + repair,)
 
 
-def _role(user: HsmUser) -> Role:
+def _require_role(user: HsmUser) -> Role:
     """Return the role of a user, for commands that need it.
 
     Raises:
@@ -620,7 +646,7 @@ def _role(user: HsmUser) -> Role:
     return Role(user.role)
 
 
-def _check_order(users: Sequence[HsmUser], admin: str) -> None:
+def _check_admin_is_healthy(users: Sequence[HsmUser], admin: str) -> None:
     """Refuse to repair a user while the admin who logs in needs a repair.
 
     Raises:

@@ -1,4 +1,9 @@
-"""The inputs of the steps that change users."""
+"""The inputs of the plan steps that change HSM users.
+
+A plan is stored in the journal with each step's inputs as strings. These classes convert them with `stored` and `of`,
+for `user.py`, `password_change.py` and `user_signing_keys.py`. That is why a flag is a string here: "set" means not
+empty. No class holds a password, only the place where it is stored.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ class RoleInputs(UserInputs):
     sink: str = ""
     """Where the password to set is kept; empty if it is typed."""
     rotate: str | None = None
-    """Set if the place has the old password, and the new one is pending beside it."""
+    """Set if `sink` still holds the old password, and the new one is saved in a pending place beside it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -39,6 +44,7 @@ class MfaInputs(RoleInputs):
     """A user and the key for MFA and approvals."""
 
     key: str
+    """The path of the private key, or its PKCS#11 URI."""
     after_setting: str | None = None
     """Set if an earlier step sets the user's password; `sink` and `rotate` are then those of that step."""
     replaces: str | None = None
@@ -54,10 +60,11 @@ class DeletionInputs(UserInputs):
 
 @dataclass(frozen=True, kw_only=True)
 class CoverageInputs(UserInputs):
-    """A user whose coverage is checked."""
+    """The inputs of the final check, which tests whether every HSM has the user."""
 
     gone: str = ""
     """Set if no HSM is to have the user."""
     had_mfa: str | None = None
     """Set if the user is to have MFA afterwards, as before."""
     was_approver: str | None = None
+    """Set if the user is to be registered as an approver afterwards, as before."""

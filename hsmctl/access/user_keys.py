@@ -1,6 +1,8 @@
-"""What the deletion of a crypto user means for keys.
+"""Adds to the plan of `user delete` what the deletion of a crypto user means for keys.
 
-CloudHSM refuses to delete a user who owns keys (user guide, cloudhsm_cli-user-delete).
+CloudHSM refuses to delete a user who owns keys (user guide, cloudhsm_cli-user-delete). So owned keys become a failed
+precondition, and keys that are shared with the user become a warning. If the user's keys could not be listed, the plan
+says so.
 """
 
 from __future__ import annotations

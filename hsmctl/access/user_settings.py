@@ -1,4 +1,9 @@
-"""What a context has to say about a crypto user that is created or deleted, so that checks cover all keys."""
+"""Works out how the settings should change when a crypto user is created or deleted.
+
+A crypto user sees only the keys that it owns or that are shared with it. To cover all keys, checks must therefore know
+every crypto user and where its password is stored (its *place*). `user create` and `user delete` attach these changes
+of the context, the active configuration, to their plans. Nothing is written here.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,12 @@ class UserSettings(Service):
     """Finds the settings for the plans of `user create` and `user delete`."""
 
     def after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
-        """Return the settings for a new user's password; if it is typed, they name the user, so that checks ask."""
+        """Return the settings that let checks log in as a new user; None if no change is needed.
+
+        Args:
+            place: Where the user's password is stored. If it is empty, the password is typed, and the user is added to
+                `crypto_users` so that checks prompt for it.
+        """
         source = self.connection.checking_source(cluster.cluster_id, name)
         if place in (FROM_CONTEXT, ""):
             is_named = name in self.connection.named_crypto_users(cluster.cluster_id)
@@ -30,28 +40,34 @@ class UserSettings(Service):
         return NewSettings(about=f"the place of {name}'s password", values=values, section=section)
 
     def after_deletion(self, cluster: Cluster, name: str) -> NewSettings | None:
-        """Take the user out of `crypto_users`: a check is incomplete if that names one that the cluster lacks."""
-        named = self.connection.context_of(cluster).crypto_users
-        remaining = [user for user in named if user.lower() != name]
-        if len(remaining) == len(named):
+        """Return the setting `crypto_users` without this user; None if it does not name the user.
+
+        A check is incomplete if that setting names a user whom the cluster lacks.
+        """
+        crypto_users = self.connection.context_of(cluster).crypto_users
+        remaining = [user for user in crypto_users if user.lower() != name]
+        if len(remaining) == len(crypto_users):
             return None
         return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
 
     def unused_places(self, cluster: Cluster, name: str) -> tuple[str, ...]:
-        """Advise removing the places of a deleted user's password and key, unless other clusters share the setting."""
+        """Return advice to remove the settings for a deleted user's password and key.
+
+        A setting that other clusters may share is left out.
+        """
         section = section_if_needed(self.context, cluster, self.account)
-        own = self.context.cluster.get(section.name) if section else None
-        keys_by_secret = {}
+        cluster_settings = self.context.cluster.get(section.name) if section else None
+        setting_names = {}
         for secret, setting in (("password", "passwords"), ("key", "admin_keys")):
-            key = f"{setting}.{name}"
-            if section and own and name in getattr(own, setting):
-                (keys_by_secret[secret],) = section.settings({key: ""})
+            setting_name = f"{setting}.{name}"
+            if section and cluster_settings and name in getattr(cluster_settings, setting):
+                (setting_names[secret],) = section.settings({setting_name: ""})
             elif name in getattr(self.context, setting) and len(self.account.clusters()) == 1:
-                keys_by_secret[secret] = key
-        if not keys_by_secret:
+                setting_names[secret] = setting_name
+        if not setting_names:
             return ()
-        advice = f"afterwards, to remove the place of {name}'s {' and '.join(keys_by_secret)} from the context: "
-        return (advice + config_unset(*keys_by_secret.values()),)
+        advice = f"afterwards, to remove the place of {name}'s {' and '.join(setting_names)} from the context: "
+        return (advice + config_unset(*setting_names.values()),)
 
     def _settings(self, cluster: Cluster, about: str, values: dict[str, str], *, add: bool = False) -> NewSettings:
         section = section_if_needed(self.context, cluster, self.account)

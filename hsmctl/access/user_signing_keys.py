@@ -1,7 +1,12 @@
-"""The one key with which a user proves MFA and signs approvals: enrolling it, and registering it again.
+"""Builds and runs the steps that register a user's signing key on the HSMs.
+
+CloudHSM gives a user one RSA key, both for MFA and for signing quorum approvals. To *enrol* is to enable MFA with that
+key; the *registration* makes the user an approver. The plans of the `user` and `quorum` commands get these steps from
+here. A key is named by its *place*: a path or a PKCS#11 URI.
 
 A password change, an unlock and a change of MFA can each end a user's registration as an approver, and an unlock also
-ends MFA. AWS's guide says that enrolling registers the user; the steps here work whether or not it does.
+ends MFA; `restoring_steps` undoes that. AWS's guide says that enrolling registers the user; the steps here work whether
+or not it does.
 """
 
 from __future__ import annotations
@@ -95,9 +100,9 @@ class UserSigningKeys(Service):
         return replace(access, admin_key=access.admin_key or key)
 
     def restoring_steps(self, access: AdminAccess, user: HsmUser, steps: Sequence[Step]) -> tuple[Step, ...]:
-        """Return the steps that give back the MFA and the registration that these steps end.
+        """Return the steps that restore the MFA and the registration which the given steps will end.
 
-        There are none if the user's key is not at hand, or if the steps set no password.
+        There are none if the user's key is not available, or if the given steps set no password.
         """
         setting_steps = [step for step in steps if step.action in _SETTING_ACTIONS]
         if not setting_steps or not (user.mfa or user.quorum):
@@ -147,7 +152,8 @@ class UserSigningKeys(Service):
     def _is_other_key(self, access: AdminAccess, name: str, key: str) -> bool:
         """Return whether a key is known not to be the user's. The HSMs do not show which key they have.
 
-        It may be the user's if this machine registered it last, or if the user's key is said to be in its place.
+        So the key is compared with the last one in the journal, and with the one that `--admin-key` or the settings
+        name. If neither is known, the result is false.
         """
         admins = self.use(Admins)
         named_place = self._named_key(access, name)
@@ -175,13 +181,17 @@ class UserSigningKeys(Service):
         return enrolment(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
 
     def _find_enrolment(self, step: Step, _: StepResults) -> StepResults | None:
-        """Return the user if it has MFA now. Which key it has is not shown, so a replacement is repeated."""
+        """Return the step's results if the user has MFA now, and None if the step must run.
+
+        The HSMs do not show which key the user has, so the replacement of a key is always repeated.
+        """
         user = self._user(step)
         if user.mfa == ENABLED and not MfaInputs.of(step.inputs).replaces:
             return {"user": user.name}
         return None
 
     def _renew_registration(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Register the user as an approver again, unless the registration has survived with the same key."""
         user = MfaInputs.of(step.inputs)
         if self._user(step).quorum == ENABLED and not user.replaces:
             return {}
@@ -221,7 +231,7 @@ class UserSigningKeys(Service):
 
 
 def losses(user: HsmUser, *, had_mfa: bool, was_approver: bool) -> dict[str, str]:
-    """Return what a user had before a change and lacks now, as results of the change."""
+    """Return step results that say whether a change has cost the user its MFA or its registration."""
     results = {}
     if had_mfa and user.mfa != ENABLED:
         results["mfa"] = user.mfa or "off"
@@ -231,7 +241,7 @@ def losses(user: HsmUser, *, had_mfa: bool, was_approver: bool) -> dict[str, str
 
 
 def restoring_command(results: Mapping[str, str]) -> Command | None:
-    """Return the next step after a change with these `losses`; None if it has none."""
+    """Return the command that restores what `lost_access_results` reported; None if nothing was lost."""
     name = results.get("user", "")
     if results.get("mfa") == INCONSISTENT:
         return Trouble.MFA.repair(name)

@@ -75,11 +75,10 @@ _SDK_WARNING = (
 )
 
 
-# The state of a restored cluster before its first HSM is UNCONFIRMED, so all three are accepted.
+# The warning for a cluster that is created with a single subnet.
 _ONE_SUBNET_WARNING = (
     "the cluster will have one subnet and none can be added later, so only a restore can reach a second AZ"
 )
-"""The warning for a cluster that is created with a single subnet."""
 _RESTORE_WAIT = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
 """The step that waits for a restored cluster. Its state before the first HSM is UNCONFIRMED, so all three states are
 accepted."""
@@ -412,8 +411,8 @@ class Clusters(Service):
         cluster_id = results["cluster_id"]
 
         def read_cluster() -> Cluster | None:
-            early = self.clock.monotonic() < listed_by
-            if early and not self.plane.clusters([cluster_id]):
+            may_be_unlisted = self.clock.monotonic() < listed_by
+            if may_be_unlisted and not self.plane.clusters([cluster_id]):
                 return None
             return self._viable_cluster(cluster_id)
 

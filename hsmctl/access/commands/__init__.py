@@ -1,1 +1,1 @@
-"""The commands of access."""
+"""The `user`, `quorum`, `mtls`, `client` and `explain` commands, with their output formats."""

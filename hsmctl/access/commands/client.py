@@ -1,4 +1,12 @@
-"""`client`: client hosts, and the configuration of the CloudHSM client on them."""
+"""The `client` commands: list, check, add, remove, configure and fix client hosts.
+
+A *client host* is a machine with the CloudHSM SDK that is named in the context (the active configuration). `list` and
+`check` convert their results to the dataclasses below, which are also the JSON output; a `View` ties each to its schema
+name and text form. The other commands pass `run_change` a function that makes a plan, which it shows, confirms and
+runs.
+
+*Key operations* are hsmctl's own PKCS#11 calls, which need Python and python-pkcs11 on the host.
+"""
 
 from __future__ import annotations
 
@@ -124,23 +132,23 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
     session.check_account(cluster)
     target = _select_cluster(session, cluster)
     rows: list[FindingRow] = []
-    checked: set[Subject] = set()
+    checked_subjects: set[Subject] = set()
     names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, seconds_left())
     for name, outcome in connection.use(ClientChecks).check(target, names, seconds=seconds, connect=True):
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
         else:
-            checked |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
-            rows += map(_row, outcome.value)
+            checked_subjects |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
+            rows += map(_finding_row, outcome.value)
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
-    read_hosts = [name for name in names if Subject(Topic.CLIENT, name) in checked]
+    read_hosts = [name for name in names if Subject(Topic.CLIENT, name) in checked_subjects]
     document = ClientCheck(
         cluster_id=target.cluster_id,
         hosts=len(names),
         unreachable=len(names) - len(read_hosts),
         findings=sorted_rows,
-        sync_check=other_findings(session, target, checked),
+        sync_check=other_findings(session, target, checked_subjects),
         key_operations=connection.use(KeyPackages).check(read_hosts, max(1.0, seconds_left()), target.cluster_id),
     )
     return session.show(CHECK, document, region=target.region, code=_exit_code(document))
@@ -184,7 +192,7 @@ def add(
     from hsmctl.access.client_admission import ClientAdmissions  # loads the network rules
 
     connection = session.connection
-    pair = _pair(client_cert, client_key)
+    pair = _certificate_paths(client_cert, client_key)
     admissions = connection.use(ClientAdmissions)
     return run_change(
         session, options, lambda: admissions.plan_add(_select_cluster(session, cluster), host, peers, ca, pair)
@@ -237,10 +245,12 @@ def configure(
 
     To fix everything that `client check` reports use `client fix`.
     """
-    pair = _pair(client_cert, client_key)
+    pair = _certificate_paths(client_cert, client_key)
     _check_selection("configure", host, all_hosts=all_hosts)
-    names_both = bool(host and cluster)
-    plan_one = partial(session.connection.use(ClientSetups).plan_configure, pair=pair, may_switch=names_both)
+    names_host_and_cluster = bool(host and cluster)
+    plan_one = partial(
+        session.connection.use(ClientSetups).plan_configure, pair=pair, may_switch=names_host_and_cluster
+    )
     return run_change(session, options, lambda: _plan_for_hosts(session, cluster, host, "configure", plan_one))
 
 
@@ -305,7 +315,10 @@ noun = Noun("client", "Check and configure client hosts.", list_clients, check, 
 
 
 def _select_cluster(session: Session, name: str | None) -> Cluster:
-    """Return the cluster that is meant. Hosts are often set up between its initialization and its activation."""
+    """Return the named cluster, or the only one, and arrange a warning if it is not activated yet.
+
+    Hosts are often set up between initialization and activation, when anyone could take the cluster over.
+    """
     cluster = session.connection.account.only(name)
     session.out.risk = risk_of(cluster)
     return cluster
@@ -319,7 +332,7 @@ def _key_hosts(session: Session, cluster: str | None) -> tuple[str, ...]:
 
 
 def _check_token_hosts(session: Session, hosts: Sequence[str], seconds: float) -> int:
-    """Check the hosts of a context without AWS, where key operations are all that they are for."""
+    """Run `client check` in a context without AWS, whose hosts serve only for key operations."""
     if not hosts:
         raise Conflict("no client host", "the context has none", ADD_CLIENT)
     results = session.connection.use(KeyPackages).check(hosts, seconds)
@@ -341,6 +354,7 @@ def _key_operations_row(result: KeyOperations) -> FindingRow:
 
 
 def _check_selection(verb_name: str, hosts: Sequence[str], *, all_hosts: bool) -> None:
+    """Raise UsageError unless either host names or `--all` were given, but not both."""
     if bool(hosts) == all_hosts:
         raise UsageError(f"client {verb_name}", "give either host names or --all", Command("client list", cluster=None))
 
@@ -366,7 +380,7 @@ def _plan_for_hosts(
     return setups.plan_several(target, hosts, title, partial(plan_one, target), keeps_tunnels=verb_name == "configure")
 
 
-def _pair(certificate: str | None, key: str | None) -> CertificatePaths | None:
+def _certificate_paths(certificate: str | None, key: str | None) -> CertificatePaths | None:
     """Return the client certificate and its key, if they were given.
 
     Raises:
@@ -394,7 +408,7 @@ def _host_row(entry: ClientEntry) -> ClientHostRow:
     )
 
 
-def _row(finding: ClientFinding) -> FindingRow:
+def _finding_row(finding: ClientFinding) -> FindingRow:
     return FindingRow(
         host=finding.host,
         component=finding.component,
@@ -423,7 +437,7 @@ def _exit_code(document: ClientCheck) -> ExitCode:
 
 
 def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
-    yield _summary(document)
+    yield _summary_line(document)
     rows = [row for row in document.findings if page.wide or row.level != FindingLevel.OK]
     columns: tuple[Column[FindingRow], ...] = (
         Column(title="", cell=lambda row: FindingLevel(row.level).mark.glyph),
@@ -488,7 +502,7 @@ def _merge_components(rows: Sequence[FindingRow]) -> list[FindingRow]:
     return [replace(cause, component=", ".join(components)) for cause, components in components_by_cause.items()]
 
 
-def _summary(document: ClientCheck) -> str:
+def _summary_line(document: ClientCheck) -> str:
     """Return the verdict in a sentence."""
     errors = sum(row.level == FindingLevel.BAD for row in document.findings)
     warnings = sum(row.level == FindingLevel.WARN for row in document.findings)
@@ -503,19 +517,20 @@ def _summary(document: ClientCheck) -> str:
     return f"{Mark.REPORTED.glyph} {clients} configured for {document.cluster_id}"
 
 
-def _case(row: FindingRow) -> Case:
+def _monitoring_case(row: FindingRow) -> Case:
     says = "" if row.level == FindingLevel.OK else row.says
     labels = {"client": row.host, "component": row.component, "what": row.what}
     return Case(labels=labels, level=FindingLevel(row.level).level, says=says)
 
 
-def _verdict(document: ClientCheck) -> Check:
-    cases = [_case(row) for row in document.findings]
+def _monitoring_result(document: ClientCheck) -> Check:
+    """Summarize the findings for monitoring output, such as `-o nagios`."""
+    cases = [_monitoring_case(row) for row in document.findings]
     order = (Level.CRITICAL, Level.UNKNOWN, Level.WARNING, Level.OK)
     worst = next((level for level in order if any(case.level is level for case in cases)), Level.UNKNOWN)
     return Check(
         level=worst,
-        says=_summary(document)[2:],  # without its sign
+        says=_summary_line(document)[2:],  # without its sign
         figures={"hosts": document.hosts, "unreachable": document.unreachable},
         cases=cases,
     )
@@ -555,5 +570,5 @@ CHECK: View[ClientCheck] = View(
     lines=_check_lines,
     names=_host_names,
     items=lambda document: document.findings,
-    check=_verdict,
+    check=_monitoring_result,
 )

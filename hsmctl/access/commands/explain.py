@@ -1,4 +1,9 @@
-"""`explain`: the meaning of a PKCS#11 return value, a cloudhsm-cli message or an SDK log line."""
+"""The command `explain`, which says what an error of PKCS#11, cloudhsm-cli or the SDK's log means.
+
+It searches the given text, or standard input, for errors that hsmctl knows, and prints the meaning and the next step
+for each. It needs neither AWS nor a cluster. The command's function is called `noun` because the command tree loads
+that name from each module.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.error_explanation import Explanation
 from hsmctl.host.rules.error_explanation import explain as explained
 
-_LONGEST = 64 * MIB
+_MAX_INPUT_BYTES = 64 * MIB
 
 
 @verb(
@@ -32,13 +37,13 @@ def noun(session: Session, text: tuple[str, ...]) -> int:
 
     Exit 1 if nothing in the text is known.
     """
-    error_text = _standard_input() if text == ("-",) else " ".join(text)
+    error_text = _read_standard_input() if text == ("-",) else " ".join(text)
     explanations = explained(error_text)
     code = ExitCode.OK if explanations else ExitCode.NO
     return session.show_local(VIEW, explanations, code=code)
 
 
-def _standard_input() -> str:
+def _read_standard_input() -> str:
     """Read standard input, unless it is a terminal.
 
     Raises:
@@ -46,7 +51,7 @@ def _standard_input() -> str:
     """
     if sys.stdin.isatty():
         raise UsageError("explain -", "standard input is a terminal", "hsmctl explain - < FILE")
-    return decoded(read_limited(sys.stdin.buffer, "standard input", _LONGEST), "standard input", strict=False)
+    return decoded(read_limited(sys.stdin.buffer, "standard input", _MAX_INPUT_BYTES), "standard input", strict=False)
 
 
 def _lines(explanations: tuple[Explanation, ...], _: Page) -> Iterator[str]:

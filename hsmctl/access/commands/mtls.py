@@ -1,4 +1,10 @@
-"""`mtls`: mutual TLS: trust anchors, the certificates of client hosts, and enforcement."""
+"""The `mtls` commands: show, register and remove trust anchors, and switch enforcement on or off.
+
+A *trust anchor* is a CA that the HSMs accept as the issuer of client certificates. `status` converts the state from the
+service `MutualTls` to the dataclasses below, which are also the JSON output. The other commands pass `run_change` a
+function that makes a plan, which it shows, confirms and runs. `@through` adds the options that choose the cluster, the
+client host and the admin; they arrive as `reach`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +36,7 @@ from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import FULL
 from hsmctl.net.commands.exposure import reaching
 
-_allow_unreachable = click.option(
+_allow_unreachable_option = click.option(
     ALLOW_UNREACHABLE, metavar="REASON", default="", help="Allow although a client host could no longer connect."
 )
 
@@ -78,7 +84,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     No login is needed, so it cannot show whether mTLS is enforced. Exit 1 if an HSM lacks an anchor.
     """
     connection = session.connection
-    document = _document(connection.use(MutualTls).state(connection.account.only(cluster), client))
+    document = _status_document(connection.use(MutualTls).state(connection.account.only(cluster), client))
     is_missing_somewhere = any(row.coverage != FULL for row in document.anchors)
     code = ExitCode.NO if is_missing_somewhere else ExitCode.OK
     return session.show(STATUS, document, region=connection.aws.plane.region, code=code)
@@ -103,7 +109,7 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
 
 @verb("deregister", "hsmctl -c prod mtls deregister 0x01 --confirm d5e6f7", rare=True)
 @click.argument("reference")
-@_allow_unreachable
+@_allow_unreachable_option
 @through()
 @changes
 def deregister(
@@ -123,7 +129,7 @@ def deregister(
 @click.option(
     "--allow-sources", metavar="REASON", default="", help="Enforce although unregistered sources can reach the HSMs."
 )
-@_allow_unreachable
+@_allow_unreachable_option
 @through()
 @changes
 def enforce(
@@ -138,7 +144,7 @@ def enforce(
 
     def plan() -> Plan:
         cluster, access = reach.resolve(session)
-        sources = _sources(session, cluster.cluster_id).waived_by(allow_sources)
+        sources = _check_only_clients_reach(session, cluster.cluster_id).waived_by(allow_sources)
         enforcement = session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
         return enforcement.waiving({ALLOW_UNREACHABLE: allow_unreachable})
 
@@ -166,8 +172,11 @@ def release(session: Session, reach: AdminOptions, options: ChangeOptions) -> in
 noun = Noun("mtls", "Manage mutual TLS (client certificates).", status, register, deregister, enforce, release)
 
 
-def _sources(session: Session, cluster_id: str) -> Precondition:
-    """Whether only registered clients can reach the HSMs, according to the network's configuration."""
+def _check_only_clients_reach(session: Session, cluster_id: str) -> Precondition:
+    """Return the precondition that only registered clients can reach the HSMs.
+
+    It is inferred from the network's configuration. If that cannot be read, the precondition is not met.
+    """
     precondition = Precondition(
         what="only registered clients can reach the HSMs",
         problem="hosts other than the registered clients may reach the HSMs",
@@ -186,7 +195,7 @@ def _sources(session: Session, cluster_id: str) -> Precondition:
     return replace(precondition, holds=not sources, why=", ".join(sources))
 
 
-def _document(state: MtlsState) -> MtlsStatus:
+def _status_document(state: MtlsState) -> MtlsStatus:
     return MtlsStatus(
         cluster_id=state.cluster_id,
         host=state.host,
@@ -222,7 +231,7 @@ def _certificate_cell(row: ShowsRow) -> str:
     return row.why or "no"
 
 
-def _lines(document: MtlsStatus, page: Page) -> Iterator[str]:
+def _status_lines(document: MtlsStatus, page: Page) -> Iterator[str]:
     if not document.anchors:
         yield "No trust anchor is registered. To set up mTLS: " + Command(
             "mtls register", Blank("FILE"), cluster=SAME_CLUSTER
@@ -247,7 +256,7 @@ def _lines(document: MtlsStatus, page: Page) -> Iterator[str]:
 STATUS: View[MtlsStatus] = View(
     schema="mtls.status@1",
     document=MtlsStatus,
-    lines=_lines,
+    lines=_status_lines,
     names=lambda document: [row.reference for row in document.anchors],
     items=lambda document: document.anchors,
 )

@@ -1,4 +1,12 @@
-"""`quorum`: approvals by several admins: approvers, quorum values, open tokens, and signing off-line."""
+"""The `quorum` commands, for changes that several users must approve (M of N access control).
+
+A *service* is a group of HSM commands with its own required number of approvals. An *approver* is a user who has
+registered a signing key. A *bundle* is the file with a quorum token that approvers sign with `quorum sign`.
+
+Commands that read convert the state from the service `Quorums` to the dataclasses below, which are also the JSON
+output. Those that change something pass `run_change` a function that makes a plan, which it shows, confirms and runs.
+`@through` adds the options that choose the cluster, the client host and the admin; they arrive as `reach`.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +35,7 @@ from hsmctl.host.rules.user import HsmUser, check_name
 from hsmctl.token.rules.pkcs11_uri import SCHEME
 
 KEY = "Private RSA-2048 key: a PEM file, or the pkcs11: URI of a key in a cluster or token of the context."
+"""The help text of the option `--key`, here and in `user mfa enrol`."""
 client_option = click.option(
     "--client",
     type=Completed("client"),
@@ -105,7 +114,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     HSMs disagree about a value.
     """
     connection = session.connection
-    document = _document(connection.use(Quorums).state(connection.account.only(cluster), client))
+    document = _status_document(connection.use(Quorums).state(connection.account.only(cluster), client))
     too_few_approvers = document.approvers < document.needed
     hsms_disagree = None in document.values.values()
     code = ExitCode.NO if too_few_approvers or hsms_disagree else ExitCode.OK
@@ -168,7 +177,7 @@ def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) 
     signing = connection.use(ApprovalSigner)
     request = signing.read(bundle)
     session.out.say(f"request of {request.asked_by} on {request.cluster_id}: {request.says}")
-    return session.show_local(SIGN, _signed(signing.sign(bundle, user, key, replaced=replaced)))
+    return session.show_local(SIGN, _signed_bundle_document(signing.sign(bundle, user, key, replaced=replaced)))
 
 
 @verb(
@@ -193,7 +202,7 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
         raise Denied(
             "cannot list the open quorum tokens", why, "on that host: cloudhsm-cli, login, quorum token-sign list"
         )
-    return session.show(TOKENS, tuple(map(_token, state.tokens)), region=connection.aws.plane.region)
+    return session.show(TOKENS, tuple(map(_token_row, state.tokens)), region=connection.aws.plane.region)
 
 
 @verb("delete", "hsmctl -c prod quorum delete", "hsmctl -c prod quorum delete --everybody", rare=True)
@@ -216,7 +225,7 @@ def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions,
 noun = Noun("quorum", "Manage quorum approvals.", status, register, set_value, sign, list_tokens, delete_tokens)
 
 
-def _document(state: QuorumState) -> QuorumStatus:
+def _status_document(state: QuorumState) -> QuorumStatus:
     largest_value = largest(state.values)
     approvers_needed = largest_value + 1 if largest_value else 0
     return QuorumStatus(
@@ -227,17 +236,17 @@ def _document(state: QuorumState) -> QuorumStatus:
         values=state.values,
         needed=approvers_needed,
         approvers=len(approvers(state.admins)),
-        admins=tuple(map(_approver, state.admins)),
-        tokens=tuple(map(_token, state.tokens or ())),
+        admins=tuple(map(_approver_row, state.admins)),
+        tokens=tuple(map(_token_row, state.tokens or ())),
         tokens_known=state.tokens is not None,
     )
 
 
-def _approver(user: HsmUser) -> ApproverRow:
+def _approver_row(user: HsmUser) -> ApproverRow:
     return ApproverRow(name=user.name, registered=user.quorum or None, approves=user.approves)
 
 
-def _token(token: QuorumToken) -> QuorumTokenRow:
+def _token_row(token: QuorumToken) -> QuorumTokenRow:
     return QuorumTokenRow(
         user=token.user,
         service=token.service,
@@ -249,7 +258,7 @@ def _token(token: QuorumToken) -> QuorumTokenRow:
     )
 
 
-def _signed(bundle: ApprovalBundle) -> SignedBundle:
+def _signed_bundle_document(bundle: ApprovalBundle) -> SignedBundle:
     return SignedBundle(
         cluster_id=bundle.cluster_id,
         service=bundle.service,
@@ -300,7 +309,7 @@ def _status_lines(document: QuorumStatus, page: Page) -> Iterator[str]:
     yield from table(columns, document.admins, wide=page.wide, width=page.width)
     if document.tokens:
         yield "Open quorum tokens"
-        yield from table(_TOKENS, document.tokens, wide=page.wide, width=page.width)
+        yield from table(_TOKEN_COLUMNS, document.tokens, wide=page.wide, width=page.width)
     if not document.tokens_known:
         yield f"Could not list open quorum tokens on {document.host} (some SDK versions require a login)"
     yield f"Read from {document.host}, which is connected to {document.connected} of {document.active} ACTIVE HSMs"
@@ -312,17 +321,17 @@ def _expiry_cell(row: QuorumTokenRow) -> str:
     return f"{row.seconds} s"
 
 
-_TOKENS: tuple[Column[QuorumTokenRow], ...] = (
+_TOKEN_COLUMNS: tuple[Column[QuorumTokenRow], ...] = (
     Column(title="BY", cell=lambda row: row.user),
     Column(title="FOR", cell=lambda row: row.service),
-    Column(title="APPROVED", cell=lambda row: f"{_number(row.approvals)} of {_number(row.required)}"),
+    Column(title="APPROVED", cell=lambda row: f"{_number_cell(row.approvals)} of {_number_cell(row.required)}"),
     Column(title="EXPIRES IN", cell=_expiry_cell),
     Column(title="COVERAGE", cell=lambda row: row.coverage or ""),
     Column(title="KEY", cell=lambda row: row.key_reference or ""),
 )
 
 
-def _number(value: int | None) -> str:
+def _number_cell(value: int | None) -> str:
     if value is None:
         return "?"
     return str(value)
@@ -346,7 +355,7 @@ STATUS: View[QuorumStatus] = View(
 TOKENS = list_view(
     "quorum.token@1",
     QuorumTokenRow,
-    _TOKENS,
+    _TOKEN_COLUMNS,
     lambda row: f"{row.user}/{row.service}",
     nothing="no open quorum tokens; to request approval, add --bundle FILE to the command that needs it",
 )

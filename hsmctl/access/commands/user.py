@@ -1,4 +1,13 @@
-"""`user`: list, change and repair the users of a cluster through cloudhsm-cli on a client host."""
+"""The `user` commands: list, create, delete, unlock and repair HSM users, and manage their MFA.
+
+The work is done by the service `UserAccounts`, with cloudhsm-cli on a client host. `list` converts its result to the
+dataclasses below, which are also the JSON output. A user's *coverage* says whether every connected HSM has the user;
+`troubles` are the user's defects, such as being locked.
+
+The other commands pass `run_change` a function that makes a plan, which it shows, confirms and runs. `@through` adds
+the options that choose the cluster, the client host and the admin; they arrive as `reach`. A *sink* is the place where
+a password is stored.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +35,7 @@ from hsmctl.sync.commands.last_check import other_findings
 from hsmctl.sync.rules.evidence.observed import subjects_seen
 
 _ROLES = click.Choice(list(map(str, Role)))
-_sink = click.option(
+_sink_option = click.option(
     "--sink",
     metavar="WHERE",
     default="",
@@ -80,7 +89,11 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
     listing, report = connection.use(UserAccounts).check(target, client)
     user_list = replace(document(listing), sync_check=other_findings(session, target, subjects_seen(report)))
     return session.show(
-        LIST, user_list, region=connection.aws.plane.region, warnings=_warnings(listing), code=report.exit_code
+        LIST,
+        user_list,
+        region=connection.aws.plane.region,
+        warnings=_connection_warnings(listing),
+        code=report.exit_code,
     )
 
 
@@ -91,7 +104,7 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
 )
 @click.argument("name")
 @click.option("--role", type=_ROLES, required=True, help="Role of the user.")
-@_sink
+@_sink_option
 @through()
 @changes
 @saves_settings
@@ -102,7 +115,7 @@ def create_user(session: Session, name: str, role: str, sink: str, reach: AdminO
     would never get the user.
     """
     return run_change(
-        session, options, lambda: _users(session).plan_create(*reach.resolve(session), name, Role(role), sink)
+        session, options, lambda: _user_accounts(session).plan_create(*reach.resolve(session), name, Role(role), sink)
     )
 
 
@@ -113,12 +126,12 @@ def create_user(session: Session, name: str, role: str, sink: str, reach: AdminO
 @saves_settings
 def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Delete a user from every HSM. A user who owns keys cannot be deleted."""
-    return run_change(session, options, lambda: _users(session).plan_delete(*reach.resolve(session), name))
+    return run_change(session, options, lambda: _user_accounts(session).plan_delete(*reach.resolve(session), name))
 
 
 @verb("change-password", "hsmctl -c prod user change-password alice")
 @click.argument("name")
-@_sink
+@_sink_option
 @through()
 @changes
 def change_password(session: Session, name: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
@@ -130,7 +143,9 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
     That is refused while another cluster reads the same place. An admin's old password is kept for backups; see
     `hsmctl help unattended`.
     """
-    return run_change(session, options, lambda: _users(session).plan_password(*reach.resolve(session), name, sink))
+    return run_change(
+        session, options, lambda: _user_accounts(session).plan_password(*reach.resolve(session), name, sink)
+    )
 
 
 @verb("unlock", "hsmctl -c prod user unlock alice")
@@ -142,7 +157,7 @@ def unlock_user(session: Session, name: str, reach: AdminOptions, options: Chang
 
     It must be confirmed if the stored password was refused or may be another cluster's, or if its place is empty.
     """
-    return run_change(session, options, lambda: _users(session).plan_unlock(*reach.resolve(session), name))
+    return run_change(session, options, lambda: _user_accounts(session).plan_unlock(*reach.resolve(session), name))
 
 
 @verb("repair", "hsmctl -c prod user repair alice --dry-run", "hsmctl -c prod user repair alice --role crypto-user")
@@ -157,7 +172,7 @@ def repair_user(session: Session, name: str, role: str | None, reach: AdminOptio
     """
     correct_role = Role(role) if role else None
     return run_change(
-        session, options, lambda: _users(session).plan_repair(*reach.resolve(session), name, correct_role)
+        session, options, lambda: _user_accounts(session).plan_repair(*reach.resolve(session), name, correct_role)
     )
 
 
@@ -175,7 +190,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 
     Enter the user's current password: another one would give the same user name two passwords.
     """
-    return run_change(session, options, lambda: _users(session).plan_replicate(*reach.resolve(session), name))
+    return run_change(session, options, lambda: _user_accounts(session).plan_replicate(*reach.resolve(session), name))
 
 
 @verb("enrol", "hsmctl -c prod user mfa enrol alice --key alice.pem", aliases=("enroll",))
@@ -189,7 +204,7 @@ def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: C
 
     An approver must use the key that is registered for approvals, and stays an approver.
     """
-    return run_change(session, options, lambda: _users(session).plan_enrol(*reach.resolve(session), name, key))
+    return run_change(session, options, lambda: _user_accounts(session).plan_enrol(*reach.resolve(session), name, key))
 
 
 @verb("remove", "hsmctl -c prod user mfa remove alice")
@@ -198,7 +213,7 @@ def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: C
 @changes
 def disenrol(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Disable MFA for a user. This sets a new password and ends the user's registration as an approver."""
-    return run_change(session, options, lambda: _users(session).plan_disenrol(*reach.resolve(session), name))
+    return run_change(session, options, lambda: _user_accounts(session).plan_disenrol(*reach.resolve(session), name))
 
 
 noun = Noun(
@@ -209,22 +224,22 @@ noun = Noun(
 )
 
 
-def _users(session: Session) -> UserAccounts:
+def _user_accounts(session: Session) -> UserAccounts:
     return session.connection.use(UserAccounts)
 
 
 def document(listing: Users) -> UserList:
-    """Return the document of a list of users."""
+    """Convert a listing of users to the output of `user list`."""
     return UserList(
         cluster_id=listing.cluster_id,
         host=listing.host,
         active=listing.active,
         connected=listing.connected,
-        users=tuple(map(_row, listing.users)),
+        users=tuple(map(_user_row, listing.users)),
     )
 
 
-def _row(user: HsmUser) -> UserRow:
+def _user_row(user: HsmUser) -> UserRow:
     return UserRow(
         name=user.name,
         role=user.role,
@@ -236,7 +251,7 @@ def _row(user: HsmUser) -> UserRow:
     )
 
 
-def _warnings(listing: Users) -> tuple[str, ...]:
+def _connection_warnings(listing: Users) -> tuple[str, ...]:
     """Return a warning if the client host does not see every HSM."""
     members = listing.active + listing.degraded
     if listing.connected >= members:
@@ -257,10 +272,10 @@ def _locked_cell(row: UserRow) -> str:
 
 
 def _problem_cell(row: UserRow) -> str:
-    return "; ".join(Trouble(trouble).words for trouble in row.troubles)
+    return "; ".join(Trouble(defect).words for defect in row.troubles)
 
 
-def _lines(user_list: UserList, page: Page) -> Iterator[str]:
+def _list_lines(user_list: UserList, page: Page) -> Iterator[str]:
     columns: tuple[Column[UserRow], ...] = (
         Column(title="", cell=_glyph),
         Column(title="USER", cell=lambda row: row.name),
@@ -272,14 +287,15 @@ def _lines(user_list: UserList, page: Page) -> Iterator[str]:
         Column(title="PROBLEM", cell=_problem_cell),
     )
     lines = table(columns, user_list.users, wide=page.wide, width=page.width)
-    yield from with_next_steps(lines, [_repair(row) for row in user_list.users])
+    yield from with_next_steps(lines, [_repair_command(row) for row in user_list.users])
     yield f"Read from {user_list.host}, which is connected to {connected_hsms(user_list.connected, user_list.active)}"
     yield "Skipped keys, quorum values and trust anchors"
     if user_list.sync_check:
         yield user_list.sync_check
 
 
-def _repair(row: UserRow) -> Command | None:
+def _repair_command(row: UserRow) -> Command | None:
+    """Return the command that repairs the user's first defect; None if there is none, or it is unknown."""
     if not row.troubles or row.troubles[0] == Trouble.UNKNOWN:
         return None
     return Trouble(row.troubles[0]).repair(row.name)
@@ -288,7 +304,7 @@ def _repair(row: UserRow) -> Command | None:
 LIST: View[UserList] = View(
     schema="user.list@1",
     document=UserList,
-    lines=_lines,
+    lines=_list_lines,
     names=lambda user_list: [row.name for row in user_list.users],
     items=lambda user_list: user_list.users,
 )

@@ -1,1 +1,1 @@
-"""What access asks of the outside world."""
+"""The X.509 code with which the mutual TLS services read and check certificates."""

@@ -1,4 +1,9 @@
-"""Reads and checks client certificates and trust anchors."""
+"""Checks the X.509 certificates of mutual TLS: trust anchors and client certificates.
+
+A *trust anchor* is a CA certificate that is registered on the HSMs; they accept the client certificates that it issued.
+The mTLS services use these checks to predict whether the HSMs will accept an anchor or a client, without connecting.
+All certificates are passed as PEM text.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED, MAX_ANCH
 
 _CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _RSA_BITS = (2048, 3072, 4096)
-"""User guide, getting started with mTLS."""
+"""The RSA key sizes that CloudHSM accepts for a trust anchor (user guide, getting started with mTLS)."""
 
 
 class ClientCertificates:
@@ -37,7 +42,7 @@ class ClientCertificates:
             raise UsageError(
                 path, f"a trust anchor can have at most {MAX_ANCHOR_BYTES} bytes", "register the CA certificate alone"
             )
-        certificate = _parse(text, path)
+        certificate = _parse_first_certificate(text, path)
         if not is_authority(certificate):
             raise UsageError(path, "not a CA certificate", "register the CA that issued the client certificates")
         _check_key(certificate, path)
@@ -49,7 +54,7 @@ class ClientCertificates:
         Raises:
             UsageError: it is not a certificate.
         """
-        return _parse(certificate, "certificate").not_valid_after_utc
+        return _parse_first_certificate(certificate, "certificate").not_valid_after_utc
 
     def check(self, certificate: str, anchors: Sequence[str], until: datetime) -> None:
         """Check that a trust anchor issued the certificate and that it is valid until this time.
@@ -58,12 +63,12 @@ class ClientCertificates:
             Conflict: no anchor issued it, or it expires earlier.
             UsageError: it is not a certificate.
         """
-        parsed_certificate = _parse(certificate, "client certificate")
+        parsed_certificate = _parse_first_certificate(certificate, "client certificate")
         if hash_name := weak_hash(parsed_certificate):
             raise Conflict(
                 "client certificate", f"it has a weak signature ({hash_name})", "have it signed with SHA-256"
             )
-        if _anchor_of(certificate, anchors) is None:
+        if _find_issuing_anchor(certificate, anchors) is None:
             raise Conflict(
                 "client certificate",
                 "it was not issued by a registered trust anchor",
@@ -77,19 +82,19 @@ class ClientCertificates:
             )
 
     def rejection(self, certificate: str, anchors: Sequence[str] | None, now: datetime) -> str:
-        """Return why an HSM with these trust anchors would reject a client's certificate file, or else nothing.
+        """Return why an HSM with these trust anchors would reject a client's certificate; empty if not.
 
-        If the anchors are not known, only the certificate itself is judged.
+        If `anchors` is None, they are unknown, and only the certificate itself is judged.
         """
         try:
-            leaf = _parse(certificate, "client certificate")
+            leaf = _parse_first_certificate(certificate, "client certificate")
         except UsageError:
             return "its client certificate is not in PEM"
         if leaf.not_valid_after_utc < now:
             return CERTIFICATE_EXPIRED.format(leaf.not_valid_after_utc)
         if anchors is None:
             return ""
-        anchor = _anchor_of(certificate, anchors)
+        anchor = _find_issuing_anchor(certificate, anchors)
         if anchor is None:
             return f"no trust anchor vouches for its client certificate, issued by {leaf.issuer.rfc4514_string()}"
         if anchor.not_valid_after_utc < now:
@@ -97,7 +102,7 @@ class ClientCertificates:
         return ""
 
 
-def _parse(text: str, what: str) -> x509.Certificate:
+def _parse_first_certificate(text: str, what: str) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificates(text.encode())[0]
     except (ValueError, IndexError) as error:
@@ -111,8 +116,8 @@ def _all_certificates(text: str) -> list[x509.Certificate]:
         return []
 
 
-def _anchor_of(certificate: str, anchors: Sequence[str]) -> x509.Certificate | None:
-    """Return the anchor that vouches for the first certificate of a file, directly or through the others in it."""
+def _find_issuing_anchor(certificate: str, anchors: Sequence[str]) -> x509.Certificate | None:
+    """Return the anchor that issued a PEM text's first certificate, directly or through the others in it."""
     trusted = [parsed for anchor in anchors for parsed in _all_certificates(anchor)]
     link, *intermediates = _all_certificates(certificate)
     while True:
