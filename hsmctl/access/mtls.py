@@ -121,7 +121,10 @@ class InterlockInputs(Inputs):
 
 
 class MutualTls(AdminPlans):
-    """Reads and changes a cluster's trust anchors and its enforcement of mutual TLS."""
+    """Plans and runs the changes of trust anchors and enforcement.
+
+    In its methods, `access` says which admin makes a change, through which client host.
+    """
 
     noun = "mtls"
 
@@ -286,7 +289,7 @@ class MutualTls(AdminPlans):
         return replace(precondition, holds=not why, problem=problem, why=why, fix=_FIXES[precondition.key])
 
     def _why_not_met(self, key: str, cluster: Cluster, host: str) -> str:
-        """Return why the interlock with this key is not met; empty if it is met."""
+        """Return why the precondition `key` is not met, as seen through `host`; empty if it is met."""
         if key == KMS:
             return ", ".join(
                 store.name for store in self.connection.key_stores.all() if store.cluster_id == cluster.cluster_id
@@ -424,7 +427,7 @@ def _certificate_checker() -> ClientCertificates:
 
 
 def _with_anchor_file(uses: Callable[[Step, StepResults], Uses]) -> Callable[[Step, StepResults], Uses]:
-    """Wrap a step's `uses` function so that it also names the anchor's file, if the step has a path."""
+    """Add the trust anchor's file to what a step needs, for steps that earlier versions planned."""
 
     def with_file(step: Step, results: StepResults) -> Uses:
         step_uses = uses(step, results)

@@ -2,10 +2,10 @@
 
 The check runs before mTLS is enforced, a trust anchor is removed or a certificate is configured, and before a host
 joins a cluster or a backup is restored. A cluster's *policy* is its trust anchors and whether mTLS is enforced. A
-`HostTrust` says which of a host's certificates these anchors would reject.
+`ClientState` is what was read from a host, and a `HostTrust` says which of its certificates those anchors would reject.
 
 The result is preconditions for the plan. A host that would be cut off gives a failed one, which refuses the change. A
-host for which the answer is uncertain gives one that is marked unknown, which only names it.
+host *in doubt*, for which the answer is uncertain, gives one that is marked unknown and only names it.
 """
 
 from __future__ import annotations
@@ -99,10 +99,11 @@ class MtlsGuard(Service):
     def _check_unconnected(
         self, cluster: Cluster, state: ClientState, derived: MtlsPolicy | None, new_path: str
     ) -> tuple[Precondition, ...]:
-        """Check a host of a cluster to which no host connects, so that its policy cannot be read.
+        """Check a host of a cluster whose policy cannot be read, because no host connects to it.
 
-        The change may be the only way to connect again. So it is refused only if the new certificate is faulty in
-        itself. A rejection by the policy that was `derived` from the journal only marks the result as unknown.
+        The change may be the only way to connect again. So it is refused only if the certificate at `new_path` is
+        faulty in itself, for example expired. `derived` is the policy according to the journal, which may be outdated,
+        so a host that it rejects is only in doubt.
         """
         policies = self.use(MtlsPolicies)
         doubt = ""
@@ -153,14 +154,18 @@ class MtlsGuard(Service):
 
 
 def waivable(check: Precondition) -> Precondition:
-    """Return the check so that the option --allow-unreachable can override it if it has failed."""
+    """Let the option --allow-unreachable waive a failed check, for a command that has this option."""
     if check.holds:
         return check
     return replace(check, waiver=ALLOW_UNREACHABLE, fix=check.fix + ", or " + waive(ALLOW_UNREACHABLE, "add"))
 
 
 def _preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
-    """Return a failed precondition for the hosts that would be cut off, and an unknown one for doubts."""
+    """Return a failed precondition for the hosts that would be cut off, and one for those in doubt.
+
+    `policy` is None if it is unknown. Unless it says whether mTLS is enforced, a rejected certificate cuts its host
+    off, and a host without a certificate is in doubt.
+    """
     is_enforced = policy.is_enforced if policy else None
     cut_off = []
     doubts = {}

@@ -121,7 +121,7 @@ class MtlsPolicies(Service):
     def _read_policy(self, cluster: Cluster) -> MtlsPolicy | None:
         """Read the trust anchors through any client host; return None if that is not possible.
 
-        If that host connects without a certificate, or there are no anchors, mTLS cannot be enforced.
+        If that host connects without a certificate, or there are no anchors, mTLS is evidently not enforced.
         """
         if not cluster.active_hsms:
             return None
@@ -169,11 +169,7 @@ def certificate_paths(state: ClientState, cluster_id: str) -> dict[str, str]:
 
 
 def _apply_changes(policy: MtlsPolicy | None, changes: Sequence[_PolicyChange]) -> MtlsPolicy | None:
-    """Return the policy that results from these changes; None if no trust anchors are known.
-
-    Args:
-        policy: The policy before the changes; None if it is unknown.
-    """
+    """Apply changes to a policy. Return None if the policy is unknown and the changes leave no anchor."""
     anchors = [anchor.strip() for anchor in policy.anchors] if policy else []
     is_enforced = policy.is_enforced if policy else None
     for change in changes:

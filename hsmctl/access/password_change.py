@@ -1,13 +1,15 @@
 """Plans and runs the change of an HSM user's password, together with its stored copy.
 
 `UserAccounts` passes in the steps that set the password on the HSMs, and this module adds the steps and checks around
-them. A *place* is where a password is stored, such as a file, the keyring or Secrets Manager. A *sink* is the place
-that the option `--sink` or a step names; without any place, the password is typed. The *context* is the active
-configuration, which names each user's usual place.
+them. A *place* is where a password is stored, written as for --sink, such as `file:/media/a/admin`. Steps store it as
+their `sink`. The *context* is the operator's configuration, which names a place for each user.
 
-If that usual place holds a password, the change is a *rotation*: keep a copy of the old password if backups need it,
-*stage* a new one in a pending place beside it, set it on the HSMs, and *promote* it to the usual place. So an
-interruption loses neither password.
+A *rotation* replaces the password in the context's place. It copies the old password if that is still needed, saves a
+new one as *pending* beside the place, sets that on the HSMs, and only then *promotes* it into the place. Any other
+change sets a password that is given: one in a place that the operator names, or a typed one.
+
+`access` says which admin makes the change, through which client host. The connection's `breaker` remembers refused
+passwords, so that none is tried twice.
 """
 
 from __future__ import annotations
@@ -94,11 +96,11 @@ class PasswordChanges(Service):
     def plan(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], sink: str
     ) -> PasswordPlan:
-        """Return the steps, preconditions and warnings of a password change.
+        """Plan a rotation, or the setting of a given password.
 
         Args:
-            setting_steps: The steps that set the password on the HSMs.
-            sink: The place of the new password from `--sink`; empty for the context's place.
+            setting_steps: The steps that set the password on the HSMs; this adds the steps before and after them.
+            sink: The place that the operator named; empty for the context's place.
         """
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
@@ -110,11 +112,12 @@ class PasswordChanges(Service):
     def add_stored_password_check(self, plan: Plan, cluster: Cluster, name: str) -> Plan:
         """Require a confirmation if the plan may give a user another password than its applications have.
 
-        That is so if the user's place is empty, or its password may be another cluster's or was refused by the HSMs. A
-        password that may only be outdated gets a warning.
+        This is for plans that set the stored password of the user `name` again, such as an unlock. They need the
+        confirmation if the place is empty, or if its password was refused or may be another cluster's. A password that
+        may only be outdated gets a warning.
 
-        Raises Conflict if hsmctl has since replaced the stored password with one in another place, and Denied if that
-        other place may not be read.
+        Raises Conflict if hsmctl has since set a newer password and stored that elsewhere, and Denied if the place of
+        the newer password may not be read.
         """
         passwords = self.use(Passwords)
         places = self.use(PasswordPlaces)
@@ -309,7 +312,7 @@ class PasswordChanges(Service):
         return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
     def _old_password_inputs(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:
-        """Return the step inputs that record in the journal where the replaced password can be found."""
+        """Return the journal's note of where the old password stays, for restoring an earlier backup."""
         old_source = source_text(self.use(PasswordPlaces).source(cluster, name))
         return OldPassword(cluster_id=cluster.cluster_id, name=name, old_source=old_source, kept_in=kept_in)
 
@@ -355,7 +358,7 @@ class PasswordChanges(Service):
     def _check_typed_differs(self, step: Step, password: Secret) -> Wait[None]:
         """Raise Conflict if a typed password is known to be the current one.
 
-        If it equals the stored password, a login decides, because the HSMs may not have that one yet.
+        If it equals the stored password, a login decides, because the operator may have stored it before setting it.
         """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
@@ -377,7 +380,7 @@ class PasswordChanges(Service):
             self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink).check()
 
     def _is_login_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
-        """Test a login; a password that the HSMs have refused before is not tried again."""
+        """Return whether the HSMs accept this login. A password that they have refused is not tried again."""
         if self.connection.breaker.has_refused(access.cluster_id, login):
             return False
         with self.connection.console.open(access.cluster_id, access.host) as console:
