@@ -38,6 +38,8 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
             hint = "give single characters, or names such as enter, escape, down, tab, space, comma and ctrl+j"
             raise UsageError(f"--press {key}", "there is no such key", hint)
     app.key_queue.reaction_seconds = 0.0  # each key waits for the result of the one before it
+    for session in app.sessions.members:
+        session.has_focus = False  # a picture that takes long starts no login by itself
     async with app.run_test(size=size) as pilot:
         await _wait_for_data(app, pilot)
         await _open(app, line)

@@ -75,7 +75,9 @@ def tabs(env: dict[str, str]) -> None:
             report(f"{name}, 32 HSMs", [press(fd, move[count % 2 :][:1]) for count in range(PRESSES // 2)])
         for name, move in OTHER_VIEWS.items():
             os.write(fd, f":{name}\r".encode())
-            idle(fd, 20 if name in ("posture", "recovery") else 3)
+            if name == "posture":  # a key draws nothing while the list is empty
+                wait_for(fd, b"rules:", 300)
+            idle(fd, 20 if name == "recovery" else 3)
             os.write(fd, b":" if move is TYPING else b"")
             idle(fd, 0.5)
             report(f":{name}, 32 HSMs", [press(fd, move[count % 2 :][:1]) for count in range(PRESSES // 2)])

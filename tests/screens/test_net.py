@@ -13,6 +13,7 @@ from support.screens.stage import NEVER, staged
 from support.world import World, lab_context
 from support.world_faults import FAULTS, healthy
 
+from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer
@@ -165,6 +166,7 @@ async def test_without_a_client_host_there_is_nobody_to_probe_from() -> None:
 async def test_a_blocked_path_stays_blocked_when_its_test_fails(is_blocked_in_aws: bool, tmp_path) -> None:
     world = healthy()
     world.prober = ProbingHost()
+    world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli on app1", "no answer")
     if is_blocked_in_aws:
         FAULTS["net-group"](world)
     async with staged(world.hsmctl(world.context, folder=tmp_path), every=NEVER) as stage:

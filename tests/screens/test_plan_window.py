@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.plan_offer import PlanOffer
+from hsmctl.screens.state.plan_wording import PlanWording
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 from hsmctl.screens.widgets.plan_text import cost_lines
 from support.screens.stage import opened, staged
@@ -66,7 +67,7 @@ async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
     ],
 )
 def test_the_cost_is_named_without_a_price(steps, cost) -> None:
-    [line] = cost_lines(_plan(*steps), 100)
+    [line] = cost_lines(PlanWording().plan(_plan(*steps)), 100)
     assert cost in line[-1][0]
 
 

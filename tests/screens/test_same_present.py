@@ -131,7 +131,7 @@ async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
         world.clock.sleep(1)
         world.hsmctl(PROD).use(SyncChecks).check_cluster(three_hsms(), plain_levels(PROD), None, None)
         stage.app.look()
-        await stage.sees("✓ HEALTHY", "✓ Key sync", "✓ no problems")
+        await stage.sees("✓ HEALTHY", "✓ Key sync", "? hosts not checked")
         await stage.press("s")
         await stage.sees("✓ PASSED")
         await stage.press("0")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Hashable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
@@ -51,6 +52,9 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
 
+_REST_SECONDS = 0.08
+"""Longer than the pause between the repeats of a key that is held down."""
+
 
 class FleetScreen(OverallScreen):
     """The first screen."""
@@ -67,6 +71,7 @@ class FleetScreen(OverallScreen):
         self._figures = Detail()
         self._selected: SelectedCluster | None = None
         """Made with the first cluster, because the first frame does not need it."""
+        self._cluster_in_panels: Cluster | None = None
         super().__init__(sessions, self.clusters)
         self.list_panel.entitle("Clusters")
         self._below = Split(Panel("All clusters", self._figures, id="figures"), self.detail_panel, id="facts")
@@ -173,8 +178,18 @@ class FleetScreen(OverallScreen):
         self._show_selected_cluster()
 
     @on(Table.Moved, "#clusters, #attention")
+    def _show_cluster_when_cursor_rests(self) -> None:
+        """Leave the panels of a cluster alone while the cursor passes: they cost as much as the rest of a move."""
+        if self.cluster is not self._cluster_in_panels:
+            self.run_worker(self._show_cluster_after_rest, group="selected cluster", exclusive=True)  # type: ignore[arg-type]
+
+    async def _show_cluster_after_rest(self) -> None:
+        await asyncio.sleep(_REST_SECONDS)
+        self._show_selected_cluster()
+
     def _show_selected_cluster(self) -> None:
         cluster = self.cluster
+        self._cluster_in_panels = cluster
         self.set_class(cluster is not None, "-of-cluster")
         if cluster is None or not self._below.is_attached:
             if self._selected:
