@@ -1,4 +1,9 @@
-"""Everything that needs attention, worst first, each with its next step."""
+"""The screen that lists the problems of all clusters, worst first, each with its next step.
+
+A `Problem` is one line of `hsmctl status`. The screen reads nothing itself: it shows the problems that its
+`SessionGroup` (one session for each context and region) has collected. The base class calls `show` when they change,
+and `_detail` to fill the pane beside the list.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,7 @@ from hsmctl.status.rules.problem import Problem
 
 
 class AttentionScreen(OverallScreen):
-    """The findings of all clusters."""
+    """A table of the problems of all clusters, with the details of the selected one."""
 
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, CHECK, FILTER)
     commands: ClassVar[tuple[UiCommand, ...]] = (*OverallScreen.commands, CHECK)
@@ -64,7 +69,7 @@ class AttentionScreen(OverallScreen):
         return self.fleet.status_read_at
 
     def show(self) -> None:
-        """Show the problems, or how far it is known that there are none."""
+        """Show the problems, and a verdict that also says what has not been checked yet."""
         problems = self._sessions.problems
         fleet = self.fleet
         self.verdict.draw(lambda room: fleet_verdict(fleet, problems, room.width))
@@ -84,6 +89,7 @@ class AttentionScreen(OverallScreen):
             self.navigation.open_problem(self.problems.current)
 
     def _detail(self, room: Size) -> list[Spans]:
+        """Return the selected problem in full, the keys that act on it, and a tile for each HSM of its cluster."""
         problem = self.problems.current
         if problem is None:
             return []

@@ -1,4 +1,9 @@
-"""A cluster's backups: when each was made, when it expires, its copies in other regions, and its restore tests."""
+"""The screen of a cluster's backups: their age, expiry, copies in other regions and restore tests.
+
+A *drill* is a restore test by `hsmctl backup drill`; past drills are read from the journal. The verdict is the banner
+above the table, and rates the newest backup, copy and drill. `FORMS` and `REPORTS` make the `hsmctl backup` commands
+available as forms and as reports. Text is built as `Spans`: one line, made of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +79,9 @@ REPORTS = (
     ),
     report_command("all_backups", "list the backups of the region, also of deleted clusters", "backup", "list"),
 )
-_NONE = ((("No backup yet. CloudHSM makes one every day, and when an HSM is added or deleted.", TextRole.MUTED),),)
+_NO_BACKUP_LINES = (
+    (("No backup yet. CloudHSM makes one every day, and when an HSM is added or deleted.", TextRole.MUTED),),
+)
 
 
 class BackupsScreen(ClusterBaseScreen):
@@ -83,6 +90,7 @@ class BackupsScreen(ClusterBaseScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS, *REPORTS, CHECK)
     split = "-beside"
     own: OwnData[Sequence[Backup]]
+    """Loads the backups in the background, and fills the table and the verdict with them."""
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._copies: BackupCopies | None = None
@@ -90,7 +98,9 @@ class BackupsScreen(ClusterBaseScreen):
         self._calendar = Detail()
         self.backups: Table[Backup] = Table(self._columns(), lambda backup: backup.backup_id, id="backups")
         self.backups.lists_targets = True
-        self.own = OwnData(self, "the backups", self._ask, show=self._show_backups, judge=self._verdict, empty=_NONE)
+        self.own = OwnData(
+            self, "the backups", self._ask, show=self._show_backups, judge=self._verdict, empty=_NO_BACKUP_LINES
+        )
         super().__init__(session, cluster, self.backups)
 
     @property
@@ -100,17 +110,20 @@ class BackupsScreen(ClusterBaseScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line: those that fit the selected backup."""
+        """Return the commands for the footer: those that apply to the selected backup."""
         commands = (RESTORE, UNDELETE, COPY, DRILL, DELETE, FILTER)
         return tuple(command for command in commands if not self.why_unfit(command))
 
     def why_unfit(self, command: UiCommand) -> str:
-        """Say why a command does not fit: only a deleted backup can be undeleted, and only a READY one be used."""
+        """Return why a command does not apply to the selected backup, or an empty string if it does.
+
+        Undeleting needs a backup that is pending deletion. Every other form needs a READY one.
+        """
         backup = self.backups.current
         if backup is None or command not in FORMS:
             return ""
-        fitting = BackupState.PENDING_DELETION if command is UNDELETE else BackupState.READY
-        if backup.state is fitting:
+        required_state = BackupState.PENDING_DELETION if command is UNDELETE else BackupState.READY
+        if backup.state is required_state:
             return ""
         return f"the backup is {backup.state.upper()}"
 
@@ -134,11 +147,12 @@ class BackupsScreen(ClusterBaseScreen):
         yield Panel("Days with a backup", self._calendar, note="■ ready   · none", id="calendar", classes="fitted")
 
     def action_refresh(self) -> None:
-        """Read the backups again, and the status that judges them."""
+        """Read the backups again, and the cluster's status, on which the verdict is based."""
         super().action_refresh()
         self.hsmctl_app.look(afresh=True)
 
     async def _ask(self) -> Sequence[Backup]:
+        """Read the cluster's restore tests from the journal, then return its backups from AWS."""
         drills = await call(lambda: past_drills(self.session.connection.journal.summary().records))
         self._drills = [drill for drill in drills if drill.cluster_id == self.cluster.cluster_id]
         return await self.session.backups(self.cluster)
@@ -150,6 +164,7 @@ class BackupsScreen(ClusterBaseScreen):
 
     @work(group="copies", exclusive=True)
     async def _read_copies(self) -> None:
+        """Search the other regions for copies in the background. A failure is shown as unread regions."""
         try:
             self._copies = await call(partial(_copies_elsewhere, self.session.connection))
         except HsmctlError as error:
@@ -159,13 +174,16 @@ class BackupsScreen(ClusterBaseScreen):
         self.detail.update()
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
-        """Offer the backups for completion, too."""
+        """Return the completions for an argument on the command line, including backup ids."""
         if takes is ArgumentKind.BACKUP:
             return [backup.backup_id for backup in self.backups.rows.items]
         return super().arguments(takes)
 
     def form_values(self, form: Form) -> FieldValues:
-        """Fill in the selected backup; if that is not deleted, the form for undeleting lists those that are."""
+        """Return the initial values of a form: the cluster and the selected backup.
+
+        The undelete form stays empty if the selected backup is not deleted, so that it offers the deleted ones.
+        """
         if form.path == ("backup", "list") or (form.path == UNDELETE.form and self.why_unfit(UNDELETE)):
             return {}
         values = dict(self.cluster_values(form))
@@ -177,6 +195,7 @@ class BackupsScreen(ClusterBaseScreen):
         return [*self._newest(width), marked((self._newest_copy(), self._last_drill()))]
 
     def _newest_copy(self) -> tuple[Mark, str]:
+        """Return a mark and a phrase for the newest READY copy in another region."""
         if self._copies is None:
             return Mark.PENDING, "Looking for copies"
         own_copies = (copy for copy in self._copies.copies if copy.source_cluster == self.cluster.cluster_id)
@@ -193,6 +212,7 @@ class BackupsScreen(ClusterBaseScreen):
         return Mark.ATTENTION, "No copy in another region"
 
     def _last_drill(self) -> tuple[Mark, str]:
+        """Return a mark and a phrase for the restore tests. An unresolved failure outweighs a pass."""
         now = self.session.connection.clock.now()
         failed = unresolved_failure(self.cluster.cluster_id, self._drills)
         if failed:
@@ -208,10 +228,12 @@ class BackupsScreen(ClusterBaseScreen):
         return []
 
     def _drills_of(self, backup: Backup) -> list[PastDrill]:
+        """Return the restore tests of a backup and of its copies."""
         backup_ids = {backup.backup_id, *(copy.backup_id for copy in self._copies_of(backup))}
         return [drill for drill in self._drills if drill.backup_id in backup_ids]
 
     def _newest(self, width: int) -> list[Spans]:
+        """Return the banner with the status check's result for the backups, and the retention."""
         status = self.fleet.statuses.get(self.cluster.cluster_id)
         finding = None
         if status:
@@ -230,6 +252,7 @@ class BackupsScreen(ClusterBaseScreen):
         return verdict_lines(Mark.PENDING, "checking", "Reading the backups", width)
 
     def _expires(self, backup: Backup) -> str:
+        """Return the date on which AWS deletes a backup, "never", or an empty string if unknown."""
         days = self.cluster.backup_retention_days
         if backup.never_expires:
             return "never"
@@ -279,42 +302,45 @@ class BackupsScreen(ClusterBaseScreen):
         return lines
 
     def _columns(self) -> tuple[TableColumn[Backup], ...]:
-        def named(backup: Backup) -> Spans:
-            mark = Mark.BAD if tested(backup) == "failed" else backup.state.mark
+        def draw_id(backup: Backup) -> Spans:
+            mark = Mark.BAD if test_result(backup) == "failed" else backup.state.mark
             return sign(mark), (f" {backup.backup_id}", TextRole.PLAIN)
 
-        def tested(backup: Backup) -> str:
+        def test_result(backup: Backup) -> str:
             return next(map(_result, self._drills_of(backup)), "")
 
-        def copied(backup: Backup) -> str:
+        def copy_regions(backup: Backup) -> str:
             return " ".join(map(_region, self._copies_of(backup)))
 
         def age_text(backup: Backup) -> str:
             return age(self.session.connection.clock.now(), backup.created)
 
-        def created(backup: Backup) -> datetime:
+        def creation_time(backup: Backup) -> datetime:
             return backup.created or self.session.connection.clock.now()
 
         return (
-            TableColumn(heading=("BACKUP",), text=lambda backup: backup.backup_id, draw=named, width=20),
+            TableColumn(heading=("BACKUP",), text=lambda backup: backup.backup_id, draw=draw_id, width=20),
             TableColumn(
-                heading=("CREATED",), text=lambda backup: f"{created(backup):%Y-%m-%d %H:%M}", width=16, from_width=100
+                heading=("CREATED",),
+                text=lambda backup: f"{creation_time(backup):%Y-%m-%d %H:%M}",
+                width=16,
+                from_width=100,
             ),
-            TableColumn(heading=("AGE",), text=age_text, sort_key=created, width=6, align_right=True),
+            TableColumn(heading=("AGE",), text=age_text, sort_key=creation_time, width=6, align_right=True),
             TableColumn(heading=("STATE",), text=lambda backup: backup.state.replace("_", " "), width=5, grows=True),
             TableColumn(heading=("EXPIRES",), text=self._expires, role=TextRole.MUTED, width=10),
-            TableColumn(heading=("COPIES",), text=copied, width=9, grows=True),
-            TableColumn(heading=("TEST",), text=tested, width=6),
+            TableColumn(heading=("COPIES",), text=copy_regions, width=9, grows=True),
+            TableColumn(heading=("TEST",), text=test_result, width=6),
         )
 
 
 def _calendar_lines(backups: Sequence[Backup], today: date) -> Iterator[Spans]:
-    """Show a line for this month and the three before, with a sign for each day."""
+    """Yield a calendar of this month and the three before, with a square for each day with a READY backup."""
     backup_days = {backup.created.date() for backup in backups if backup.created and backup.state is BackupState.READY}
-    first = (today.replace(day=1) - timedelta(days=80)).replace(day=1)
+    first_day = (today.replace(day=1) - timedelta(days=80)).replace(day=1)
     day_scale = "".join(map(_day_label, range(1, 32)))
     yield ((" " * 9 + day_scale, TextRole.MUTED),)
-    days = (first + timedelta(days=count) for count in range((today - first).days + 1))
+    days = (first_day + timedelta(days=count) for count in range((today - first_day).days + 1))
     for month, days_of_month in groupby(days, key=lambda day: f" {day:%b %Y}"):
         yield (month, TextRole.MUTED), *(_day_sign(day, backup_days) for day in days_of_month)
 
@@ -332,6 +358,7 @@ def _day_sign(day: date, backup_days: set[date]) -> tuple[str, TextRole]:
 
 
 def _copies_elsewhere(connection: Connection) -> BackupCopies:
+    """Return the copies of this region's backups that are in other regions."""
     from hsmctl.posture.posture import PostureChecks
 
     return connection.use(PostureChecks).copies_elsewhere()

@@ -1,4 +1,10 @@
-"""The client hosts of a context: the clusters that each serves, its SDK, its configuration and its last test."""
+"""The screen of a context's client hosts: their clusters, SDK version, configuration and last test.
+
+A client host is a machine that runs the CloudHSM client SDK. The screen checks each host in the background, as `hsmctl
+client check` does, and keeps the result as a `HostReading`. A *probe*, called a test on the screen, is a real
+connection attempt from a host to an HSM; its result is stored. Each table row is a `ClientRow`, which combines the
+host's settings, reading, probes and network problems.
+"""
 
 from __future__ import annotations
 
@@ -79,8 +85,9 @@ FORMS = (
     form_command("release_mtls", "allow clients without a certificate", "mtls", "release", label="stop enforcing mTLS"),
 )
 MTLS = report_command("mtls_status", "show trust anchors and client certificates", "mtls", "status", label="show mTLS")
-_ON_THE_HOST = (TEST, SHELL, *(command for command in FORMS if command.form[0] == "client"))
-_AT_ONCE = THREADS // 2
+_COMMANDS_NEEDING_HOST = (TEST, SHELL, *(command for command in FORMS if command.form[0] == "client"))
+"""The commands that are unavailable for a client on which hsmctl cannot run anything."""
+_MAX_PARALLEL_HOSTS = THREADS // 2
 """The most hosts that are read at a time, so that hosts that hang leave threads for everything else."""
 _NO_HOST: tuple[Spans, ...] = (
     (("This context has no client host.", TextRole.STRONG),),
@@ -112,7 +119,7 @@ class ClientsScreen(BaseScreen):
         self._readings: RowData[HostReading] = RowData(self)
         self._probes: Mapping[str, Sequence[PastProbe]] = {}
         self._testing: set[str] = set()
-        self._turns = Semaphore(_AT_ONCE)
+        self._turns = Semaphore(_MAX_PARALLEL_HOSTS)
         self.hosts: Table[ClientRow] = Table(self._columns(), lambda row: row.name, id="clients", empty=_NO_HOST)
         super().__init__(session, self.hosts)
 
@@ -144,7 +151,7 @@ class ClientsScreen(BaseScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer that apply to the selected host."""
         if self.hosts.current is None:
             return (ADD,)
         every_command = (ADD, CHECK_HOSTS, TEST, CONFIGURE, REMOVE, SHELL, DESCRIBE)
@@ -168,27 +175,31 @@ class ClientsScreen(BaseScreen):
         self.show()
 
     def forget(self) -> None:
-        """Drop what the hosts have answered."""
+        """Discard the results of all host checks."""
         self._readings.forget()
 
     def select_client(self, name: str) -> None:
-        """Select a host."""
+        """Move the cursor to the named host as soon as the table lists it."""
         self.hosts.select_when_listed(name)
 
     def _read(self, hosts: Sequence[str]) -> None:
+        """Start a background check of each host. The checks share one cache of AWS's answers."""
         connection = self.session.connection.for_one_reading()
         for host in hosts:
             self._readings.read(host, partial(self._check, connection, host))
 
     def why_unfit(self, command: UiCommand) -> str:
-        """Say that nothing can be run on a client that only AWS describes."""
+        """Return why a command does not apply to the selected client, or an empty string if it does.
+
+        Nothing can be run on a client that is known only by its network source in AWS.
+        """
         row = self.hosts.current
-        if row and not row.is_readable and command in _ON_THE_HOST:
+        if row and not row.is_readable and command in _COMMANDS_NEEDING_HOST:
             return f"{row.name} has no SSH host"
         return ""
 
     def show(self) -> None:
-        """Show the answers so far, and check the hosts that are new in the context."""
+        """Show the results so far, and start checking the hosts that have no result yet."""
         unread = (row.name for row in self._rows() if row.is_readable and row.outcome is None)
         if new_hosts := [host for host in unread if host not in self._readings.awaited]:
             self._read(new_hosts)
@@ -236,7 +247,10 @@ class ClientsScreen(BaseScreen):
         await super().action_shell(name or self.selected_id or "")
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the selected host and its cluster; a cluster that is only a guess is asked for."""
+        """Return the initial values of a form: the selected host and its cluster.
+
+        If several clusters are possible, that field stays empty, so that the operator chooses.
+        """
         row = self.hosts.current
         if form.path[0] != "client":
             return self.cluster_values(form)
@@ -254,13 +268,16 @@ class ClientsScreen(BaseScreen):
         return values
 
     def form_subject(self, form: Form) -> Sequence[Spans]:
-        """Name the host to change."""
+        """Return the line above a form that names the host to change."""
         if host := self._host_of(form):
             return [((f"  {host}", TextRole.STRONG),)]
         return ()
 
     def _host_of(self, form: Form) -> str:
-        """Return the selected host, if the form is about it: one that is a client already is not added again."""
+        """Return the name of the selected host if the form acts on it, else an empty string.
+
+        The form that adds a client gets the name only if the host is not set up yet.
+        """
         row = self.hosts.current
         if row is None or form.path[0] != "client" or not form.field("host"):
             return ""
@@ -270,20 +287,22 @@ class ClientsScreen(BaseScreen):
         return row.name
 
     def _rows(self) -> Iterator[ClientRow]:
+        """Yield a row for each client in the settings, with its check result, probes and problems."""
         connection = self.session.connection
         for entry in connection.context.clients:
-            given = given_clusters(connection, self.fleet.clusters or (), entry.name)
-            row = ClientRow(entry, given, self._readings.outcomes.get(entry.name))
-            stored = (probe for cluster in row.clusters for probe in self._probes.get(cluster.cluster_id, ()))
+            assigned_clusters = given_clusters(connection, self.fleet.clusters or (), entry.name)
+            row = ClientRow(entry, assigned_clusters, self._readings.outcomes.get(entry.name))
+            stored_probes = (probe for cluster in row.clusters for probe in self._probes.get(cluster.cluster_id, ()))
             problems = [problem for cluster in row.clusters for problem in problems_of(cluster, self.fleet)]
             problems.sort(key=lambda problem: problem.severity.rank)
             yield row._replace(
-                probes=[probe for probe in stored if probe.client == entry.name],
+                probes=[probe for probe in stored_probes if probe.client == entry.name],
                 path_problems=path_problems(problems, entry.name),
                 known=KnownProblems(problems, bool(self.fleet.old_statuses)),
             )
 
     async def _check(self, connection: Connection, host: str) -> HostReading:
+        """Check one host, and pass its findings on to the session, so that other screens show them too."""
         changes = self.session.changes
         async with self._turns:
             reading = await call(partial(read_host, connection, host))
@@ -305,6 +324,7 @@ class ClientsScreen(BaseScreen):
 
     @work(group="test")
     async def _test(self, row: ClientRow) -> None:
+        """Probe the HSMs of each of the host's clusters, and show the stored results."""
         self._testing.add(row.name)
         self.hosts.redraw()
         try:
@@ -324,8 +344,8 @@ class ClientsScreen(BaseScreen):
         test = row.last_test or row.last_connection
         if test is None:
             return (("no result", TextRole.MUTED),)
-        mark, reached, at = test
-        return sign(mark), (f" {reached}", TextRole.PLAIN), (f" {self._age(at)}", TextRole.MUTED)
+        mark, reached, tested_at = test
+        return sign(mark), (f" {reached}", TextRole.PLAIN), (f" {self._age(tested_at)}", TextRole.MUTED)
 
     def _age(self, moment: datetime) -> str:
         return f"{age(self.session.connection.clock.now(), moment)} ago"
@@ -335,13 +355,13 @@ class ClientsScreen(BaseScreen):
             return "".join(text for text, _ in self._test_cell(row))
 
         return (
-            TableColumn(heading=("CLIENT",), text=lambda row: row.name, draw=_name, width=8, grows=True),
-            TableColumn(heading=("CLUSTER",), text=_clusters, width=8, grows=True),
+            TableColumn(heading=("CLIENT",), text=lambda row: row.name, draw=_name_cell, width=8, grows=True),
+            TableColumn(heading=("CLUSTER",), text=_cluster_names, width=8, grows=True),
             TableColumn(heading=("SDK",), text=lambda row: row.sdk or "–", width=6, grows=True),
             TableColumn(
                 heading=("CONFIGURATION",),
                 text=lambda row: row.configuration[1],
-                draw=_configuration,
+                draw=_configuration_cell,
                 width=20,
                 fills=True,
             ),
@@ -369,6 +389,7 @@ class ClientsScreen(BaseScreen):
         return lines
 
     def _problem_lines(self, row: ClientRow, width: int) -> Iterator[Spans]:
+        """Yield the host's read error, configuration problems, blocked paths and failed probes."""
         if row.error:
             hint = self.runnable(error_hint(row.error))
             yield from finding_lines(Mark.UNREADABLE, str(row.error), "Next: " + hint, width)
@@ -395,15 +416,15 @@ def _probe(connection: Connection, host: str, cluster: Cluster) -> None:
     list(connection.use(NetProbes).probe([host], targets, deadline=deadline, cluster_id=cluster.cluster_id))
 
 
-def _name(row: ClientRow) -> Spans:
+def _name_cell(row: ClientRow) -> Spans:
     return sign(row.mark), (f" {row.name}", TextRole.STRONG)
 
 
-def _clusters(row: ClientRow) -> str:
+def _cluster_names(row: ClientRow) -> str:
     return ", ".join(map(cluster_name, row.clusters)) or "–"
 
 
-def _configuration(row: ClientRow) -> Spans:
+def _configuration_cell(row: ClientRow) -> Spans:
     mark, words = row.configuration
     if mark.tone is Tone.GOOD:
         return ((words, TextRole.MUTED),)
@@ -427,7 +448,7 @@ def _host_facts(row: ClientRow) -> Iterator[Fact]:
 
 
 def _passed_facts(check: ClusterCheck) -> Iterable[Fact]:
-    """Return what passed in every component, each once."""
+    """Return the checks that passed in every SDK component, each once, without the version check."""
     failed = {finding.what for finding in check.findings if finding.level is not FindingLevel.OK}
     passed = (finding for finding in check.findings if finding.what not in (*failed, "version"))
     return dict.fromkeys((finding.what, finding.says) for finding in passed)

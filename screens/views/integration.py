@@ -1,4 +1,9 @@
-"""The servers and programs that use keys: their checks, worst first, each with its fix."""
+"""The screen of integrations: servers and programs, such as NGINX or Java, that are set up to use HSM keys.
+
+It runs the checks of `hsmctl integration check` on the context's client hosts and lists the results, worst first. A
+`CheckedIntegration` is one integration with its findings, and a finding's `fix` is the suggested next command. The
+other `hsmctl integration` commands open as forms.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,7 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.integration.checks import IntegrationChecks
 from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
 
-_NONE: tuple[Spans, ...] = (
+_NO_INTEGRATION_LINES: tuple[Spans, ...] = (
     (("No server or program is set up yet.", TextRole.STRONG),),
     keycap("e", "Set up NGINX, Apache, HAProxy, Tomcat, Java, PKCS#11 or Oracle"),
     ((":guide", TextRole.ACCENT), (" shows the steps for Windows and Vault", TextRole.MUTED)),
@@ -55,7 +60,7 @@ _FORMS = (
 )
 
 
-def _keys(checked: CheckedIntegration) -> str:
+def _key_labels(checked: CheckedIntegration) -> str:
     if checked.integration:
         return ", ".join(key.label for key in checked.integration.keys)
     return ""
@@ -65,7 +70,7 @@ def _product(checked: CheckedIntegration) -> str:
     return checked.integration.product if checked.integration else ""
 
 
-def _rank(checked: CheckedIntegration) -> int:
+def _severity_rank(checked: CheckedIntegration) -> int:
     return worst(checked.findings).rank
 
 
@@ -77,11 +82,11 @@ COLUMNS: tuple[TableColumn[CheckedIntegration], ...] = (
         heading=("CHECK",),
         text=lambda checked: summary(checked.findings),
         draw=lambda checked: (sign(worst(checked.findings).mark), (f" {summary(checked.findings)}", TextRole.PLAIN)),
-        sort_key=_rank,
+        sort_key=_severity_rank,
         width=24,
         grows=True,
     ),
-    TableColumn(heading=("KEYS",), text=_keys, role=TextRole.MUTED, width=16, grows=True, from_width=100),
+    TableColumn(heading=("KEYS",), text=_key_labels, role=TextRole.MUTED, width=16, grows=True, from_width=100),
 )
 
 
@@ -93,19 +98,25 @@ class IntegrationScreen(BaseScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (APPLY, FIX, COPY, REFRESH, FILTER)
     has_verdict = True
     own: OwnData[Sequence[CheckedIntegration]]
+    """Runs the checks in the background, and fills the table and the banner with the results."""
 
     def __init__(self, session: ContextSession) -> None:
         self.integrations: Table[CheckedIntegration] = Table(
             COLUMNS, lambda checked: (checked.host, checked.name), id="integrations"
         )
         self.own = OwnData(
-            self, "the client hosts", self._ask, show=self.integrations.show, judge=_verdict, empty=_NONE
+            self,
+            "the client hosts",
+            self._ask,
+            show=self.integrations.show,
+            judge=_verdict,
+            empty=_NO_INTEGRATION_LINES,
         )
         super().__init__(session, self.integrations)
 
     @property
     def selected_id(self) -> str | None:
-        """Return the first fix for the selected integration, else its name."""
+        """Return the text to copy: the first fix for the selected integration, else its name."""
         checked = self.integrations.current
         if checked:
             return next((finding.fix for finding in checked.worst_first if finding.fix), checked.name)
@@ -113,7 +124,7 @@ class IntegrationScreen(BaseScreen):
 
     @property
     def detail_title(self) -> str:
-        """Return the selected integration."""
+        """Return the title of the detail pane: the selected integration's name or host."""
         checked = self.integrations.current
         if checked:
             return checked.name or checked.host
@@ -129,7 +140,7 @@ class IntegrationScreen(BaseScreen):
         return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the selected integration. Its cluster is left out, because the record has it."""
+        """Fill in the selected integration's name and host. Its stored record already names the cluster."""
         checked = self.integrations.current
         if checked and form.field("name"):
             return {"name": (checked.name,), "host": (checked.host,)}
@@ -138,7 +149,7 @@ class IntegrationScreen(BaseScreen):
     async def _ask(self) -> Sequence[CheckedIntegration]:
         connection = self.session.connection
         checked = await call(lambda: connection.use(IntegrationChecks).check(seconds=seconds_left()))
-        return sorted(checked, key=_rank)
+        return sorted(checked, key=_severity_rank)
 
     def _detail(self, room: Size) -> list[Spans]:
         checked = self.integrations.current

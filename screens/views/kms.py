@@ -1,4 +1,8 @@
-"""The KMS key stores of the region with their keys, and the imported keys."""
+"""The screen of AWS KMS: the region's CloudHSM key stores with their keys, and keys with imported material.
+
+Stores and keys share one table, so both are converted to `KmsLine` rows. The `hsmctl kms` commands open as forms that
+are filled in from the selected row. A text that begins with `:` is a command for the UI's command line.
+"""
 
 from __future__ import annotations
 
@@ -37,35 +41,40 @@ from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import KmsKeyEntry, KmsKeyList
 from hsmctl.kms.rules.store import DISCONNECTED, FAILED, cause
 
-_NEXT = {FAILED: ":repair_store", DISCONNECTED: ":connect_store"}
+_FIX_BY_STATE = {FAILED: ":repair_store", DISCONNECTED: ":connect_store"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KmsLine:
-    """A key store or a KMS key."""
+    """One table row: a key store or a KMS key."""
 
     identity: str
+    """The id of the key store, or the ARN of the key."""
     kind: str
     mark: Mark
     state: str
     note: str
     facts: Sequence[Fact]
+    """The (label, value) pairs for the detail pane."""
     store: str
     """The name of the key store; empty for an imported key."""
     key: str = ""
     """The name of the key; empty for a key store."""
     problem: str = ""
+    """What is wrong; empty if nothing is."""
     advice: str = ""
+    """What to do about the problem, as a sentence."""
     fix: str = ""
+    """The command that fixes the problem; empty if there is none."""
 
     @property
     def name(self) -> str:
-        """Return its name."""
+        """The name of the key, or else of the key store."""
         return self.key or self.store
 
 
 def kms_lines(stores: Sequence[KeyStore], entries: Sequence[KmsKeyEntry]) -> Iterator[KmsLine]:
-    """Yield the rows, with failed key stores first."""
+    """Yield each key store followed by its keys, failed stores first, and then the imported keys."""
     keys = [_key_line(entry, entry.key) for entry in entries if entry.key]
     for store in sorted(stores, key=lambda store: (store.state != FAILED, store.name)):
         yield _store_line(store)
@@ -76,7 +85,7 @@ def kms_lines(stores: Sequence[KeyStore], entries: Sequence[KmsKeyEntry]) -> Ite
 def _store_line(store: KeyStore) -> KmsLine:
     known_error = KEY_STORE_ERRORS.get(store.error)
     problem = cause(store.error)
-    if not problem and store.state in _NEXT:
+    if not problem and store.state in _FIX_BY_STATE:
         problem = f"the key store is {store.state.lower()}"
     advice = known_error.next if known_error else ""
     return KmsLine(
@@ -88,7 +97,7 @@ def _store_line(store: KeyStore) -> KmsLine:
         facts=_facts({"cluster": store.cluster_id, "ID": store.store_id}),
         problem=problem,
         advice=advice,
-        fix=_NEXT.get(store.state, ""),
+        fix=_FIX_BY_STATE.get(store.state, ""),
         store=store.name,
     )
 
@@ -125,40 +134,42 @@ def _facts(values: Mapping[str, object]) -> Sequence[Fact]:
     return [(name, str(value)) for name, value in values.items() if value]
 
 
-def _state(line: KmsLine) -> Spans:
+def _state_cell(line: KmsLine) -> Spans:
     return sign(line.mark), (f" {line.state}", TextRole.PLAIN)
 
 
-def _name(line: KmsLine) -> str:
+def _indented_name(line: KmsLine) -> str:
     if line.store and line.key:
         return f"  {line.name}"
     return line.name
 
 
 COLUMNS: tuple[TableColumn[KmsLine], ...] = (
-    TableColumn(heading=("NAME",), text=_name, width=22, grows=True),
+    TableColumn(heading=("NAME",), text=_indented_name, width=22, grows=True),
     TableColumn(heading=("KIND",), text=lambda line: line.kind, role=TextRole.MUTED, width=9),
-    TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state, width=17),
+    TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state_cell, width=17),
     TableColumn(heading=("NOTE",), text=lambda line: line.note, role=TextRole.MUTED, width=20, fills=True),
 )
 
 
-_NONE: tuple[Spans, ...] = (
+_NO_KEY_STORE_LINES: tuple[Spans, ...] = (
     (("No key store and no imported key was found.", TextRole.STRONG),),
     ((":preflight_store", TextRole.ACCENT), ("  checks whether a cluster can have a key store", TextRole.MUTED)),
 )
 
 
-def _form(name: str, says: str, *path: str, changes: bool = True, label: str = "") -> UiCommand:
-    return form_command(name, says, "kms", *path, changes=changes, label=label)
+def _kms_command(name: str, help_text: str, *path: str, changes: bool = True, label: str = "") -> UiCommand:
+    return form_command(name, help_text, "kms", *path, changes=changes, label=label)
 
 
 KMS_FORMS = (
-    _form("check_store", "check the key store's cluster against the requirements", "store", "show", changes=False),
-    _form("repair_store", "repair the key store", "store", "repair"),
-    _form("connect_store", "connect the key store", "store", "connect"),
-    _form("disconnect_store", "disconnect the key store", "store", "disconnect"),
-    _form(
+    _kms_command(
+        "check_store", "check the key store's cluster against the requirements", "store", "show", changes=False
+    ),
+    _kms_command("repair_store", "repair the key store", "store", "repair"),
+    _kms_command("connect_store", "connect the key store", "store", "connect"),
+    _kms_command("disconnect_store", "disconnect the key store", "store", "disconnect"),
+    _kms_command(
         "preflight_store",
         "check whether a cluster can have a key store",
         "store",
@@ -166,9 +177,9 @@ KMS_FORMS = (
         changes=False,
         label="check cluster",
     ),
-    _form("create_store", "create a key store", "store", "create"),
-    _form("delete_store", "delete the key store", "store", "delete"),
-    _form(
+    _kms_command("create_store", "create a key store", "store", "create"),
+    _kms_command("delete_store", "delete the key store", "store", "delete"),
+    _kms_command(
         "kms_compare",
         "find missing and orphaned keys in the key store's cluster",
         "key",
@@ -176,13 +187,13 @@ KMS_FORMS = (
         changes=False,
         label="compare keys",
     ),
-    _form("kms_usage", "show who uses the KMS key", "key", "usage", changes=False, label="show key usage"),
-    _form("kms_create", "create a KMS key in the key store", "key", "create", label="create key"),
-    _form("kms_import", "import a key of an HSM into KMS", "key", "import", label="import key"),
-    _form("kms_enable", "enable the KMS key", "key", "enable", label="enable key"),
-    _form("kms_disable", "disable the KMS key", "key", "disable", label="disable key"),
-    _form("kms_delete", "schedule the deletion of the KMS key", "key", "delete", label="delete key"),
-    _form("kms_undelete", "cancel the deletion of the KMS key", "key", "undelete", label="undelete key"),
+    _kms_command("kms_usage", "show who uses the KMS key", "key", "usage", changes=False, label="show key usage"),
+    _kms_command("kms_create", "create a KMS key in the key store", "key", "create", label="create key"),
+    _kms_command("kms_import", "import a key of an HSM into KMS", "key", "import", label="import key"),
+    _kms_command("kms_enable", "enable the KMS key", "key", "enable", label="enable key"),
+    _kms_command("kms_disable", "disable the KMS key", "key", "disable", label="disable key"),
+    _kms_command("kms_delete", "schedule the deletion of the KMS key", "key", "delete", label="delete key"),
+    _kms_command("kms_undelete", "cancel the deletion of the KMS key", "key", "undelete", label="undelete key"),
 )
 
 
@@ -193,11 +204,12 @@ class KmsScreen(BaseScreen):
     has_verdict = True
     main_commands: ClassVar[tuple[UiCommand, ...]] = (FIX, COPY, REFRESH, FILTER)
     own: OwnData[KmsKeyList]
+    """Reads KMS in the background, and fills the table and the banner with the result."""
 
     def __init__(self, session: ContextSession) -> None:
         self._stores: Sequence[KeyStore] = ()
         self.lines: Table[KmsLine] = Table(COLUMNS, lambda line: line.identity, id="kms")
-        self.own = OwnData(self, "KMS", self._ask, show=self._fill, judge=self._verdict, empty=_NONE)
+        self.own = OwnData(self, "KMS", self._ask, show=self._fill, judge=self._verdict, empty=_NO_KEY_STORE_LINES)
         super().__init__(session, self.lines)
 
     @property
@@ -246,7 +258,7 @@ class KmsScreen(BaseScreen):
         self.lines.show(list(kms_lines(self._stores, entries)))
 
     def _verdict(self, keys: KmsKeyList, width: int) -> Iterator[Spans]:
-        """Yield how much there is, how much of it needs attention, and what could not be read."""
+        """Yield the banner: the numbers of stores, keys and problems, and what could not be read."""
         problem_marks = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
         counts = f"{counted(len(self._stores), 'key store')}, {counted(len(keys.entries), 'KMS key')}"
         if problem_marks:

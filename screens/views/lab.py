@@ -1,6 +1,8 @@
-"""The lab: its HSM processes, faults and scenarios. The effects show on the other screens.
+"""The screen that controls the lab, an emulation of AWS and of HSMs that runs on this machine.
 
-No `:arm` is needed here, because the lab contains no real cluster.
+It lists the lab's HSM processes (`LabNode`), draws its network, and lets the user inject *faults* and play *scenarios*,
+which are scripted sequences of faults. Their effects show on the other screens. Unlike real changes, these need no
+`:arm` first, because the lab contains no real cluster.
 """
 
 from __future__ import annotations
@@ -44,11 +46,11 @@ from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import LabFault, LabFaultKind, LabNode, LabStatus
 
-_STATES = {"running": Mark.REPORTED, "building": Mark.PENDING, "stopped": Mark.UNPROVEN}
-_NETWORK = ("net",)
-_CLIENT = ("client", "certificate")
-_CLOUD = ("cloud", "region", "kms", "metrics", "trail", "logs")
-"""Prefixes of faults that do not concern an HSM."""
+_STATE_MARKS = {"running": Mark.REPORTED, "building": Mark.PENDING, "stopped": Mark.UNPROVEN}
+_NETWORK_FAULTS = ("net",)
+_CLIENT_FAULTS = ("client", "certificate")
+_AWS_FAULTS = ("cloud", "region", "kms", "metrics", "trail", "logs")
+"""Name prefixes of the faults in the emulated AWS. The two lists above do the same for the network and the client."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +59,9 @@ class LabState:
 
     status: LabStatus
     faults: tuple[LabFault, ...]
+    """The faults that are active now."""
     kinds: tuple[LabFaultKind, ...]
+    """All kinds of fault that can be injected."""
     scenarios: tuple[str, ...]
 
 
@@ -65,13 +69,13 @@ def node_mark(node: LabNode) -> Mark:
     """Return the symbol of an HSM: its process state, or a fault."""
     if node.faults:
         return Mark.BAD
-    return _STATES.get(node.state, Mark.BAD)
+    return _STATE_MARKS.get(node.state, Mark.BAD)
 
 
-def topology_lines(world: LabState, width: int) -> Iterator[Spans]:
+def topology_lines(lab_state: LabState, width: int) -> Iterator[Spans]:
     """Draw the client host on the left, the network, and a line for each zone on the right."""
-    host = world.status.client_host
-    options = world.status.options
+    host = lab_state.status.client_host
+    options = lab_state.status.options
     network = options.network if options else "network"
     client = host.name if host else "no client host"
     if host is None:
@@ -82,13 +86,13 @@ def topology_lines(world: LabState, width: int) -> Iterator[Spans]:
         host_mark = Mark.BAD
     head: list[Span] = [
         (" ", TextRole.PLAIN),
-        *_station(world, client, host_mark, _CLIENT),
+        *_component_spans(lab_state, client, host_mark, _CLIENT_FAULTS),
         (" ── ", TextRole.MUTED),
-        *_station(world, network, Mark.REPORTED, _NETWORK),
+        *_component_spans(lab_state, network, Mark.REPORTED, _NETWORK_FAULTS),
         (" ─", TextRole.MUTED),
     ]
     margin = sum(cell_len(text) for text, _ in head)
-    rows = list(_zones(world.status.nodes, max(20, width - margin - 10)))
+    rows = list(_zone_rows(lab_state.status.nodes, max(20, width - margin - 10)))
     for index, (zone, tiles) in enumerate(rows):
         if index == 0:
             lead = head
@@ -97,56 +101,62 @@ def topology_lines(world: LabState, width: int) -> Iterator[Spans]:
         yield *lead, (_branch(zone, index, rows), TextRole.MUTED), *tiles
     if not rows:
         yield *head, (" no HSM yet", TextRole.MUTED)
-    address = world.status.endpoint_url or "not running"
+    address = lab_state.status.endpoint_url or "not running"
     yield ()
-    aws_mark = Mark.REPORTED if world.status.running else Mark.BAD
+    aws_mark = Mark.REPORTED if lab_state.status.running else Mark.BAD
     yield (
         (" AWS  ", TextRole.MUTED),
-        *_station(world, address, aws_mark, _CLOUD),
+        *_component_spans(lab_state, address, aws_mark, _AWS_FAULTS),
     )
 
 
-def active_fault_lines(world: LabState, now: datetime) -> Iterator[Spans]:
+def active_fault_lines(lab_state: LabState, now: datetime) -> Iterator[Spans]:
     """Show the active faults, newest first, or how to inject one."""
     yield heading("Active faults")
-    if not world.faults:
+    if not lab_state.faults:
         yield SPACE, *keycap("i", "None; inject one at the selected HSM")
         return
-    says_of = {kind.name: kind.says for kind in world.kinds}
-    for fault in reversed(world.faults):
+    descriptions = {kind.name: kind.says for kind in lab_state.kinds}
+    for fault in reversed(lab_state.faults):
         since = ""
         if fault.since:
             since = age(now, datetime.fromtimestamp(fault.since, UTC))
-        about = " ".join(filter(None, (fault.hsm, fault.key, fault.user, fault.region)))
-        description = f" {fault.name:<18} {since:>6}  {about}"
+        targets = " ".join(filter(None, (fault.hsm, fault.key, fault.user, fault.region)))
+        description = f" {fault.name:<18} {since:>6}  {targets}"
         yield (
             (" ", TextRole.PLAIN),
             sign(Mark.BAD),
             (f" {fault.fault_id:<3}", TextRole.ACCENT),
             (description, TextRole.STRONG),
         )
-        if fault.name in says_of:
-            yield ((f"       {says_of[fault.name]}", TextRole.MUTED),)
+        if fault.name in descriptions:
+            yield ((f"       {descriptions[fault.name]}", TextRole.MUTED),)
 
 
-def fault_kind_lines(world: LabState, room: Size) -> Iterator[Spans]:
+def fault_kind_lines(lab_state: LabState, room: Size) -> Iterator[Spans]:
     """Show the scenarios, and the kinds of faults."""
-    if world.scenarios:
+    if lab_state.scenarios:
         yield heading("Scenarios", "P plays one")
-        yield from muted_lines(", ".join(world.scenarios), room.width)
+        yield from muted_lines(", ".join(lab_state.scenarios), room.width)
         yield ()
     yield heading("Faults", "i injects one, d lists all")
-    if room.width < _ROOMY:
-        yield from muted_lines(", ".join(kind.name for kind in world.kinds), room.width)
+    if room.width < _MIN_WIDTH_FOR_DESCRIPTIONS:
+        yield from muted_lines(", ".join(kind.name for kind in lab_state.kinds), room.width)
         return
-    for kind in world.kinds:
+    for kind in lab_state.kinds:
         yield (f" {kind.name:<20}", TextRole.PLAIN), (kind.says, TextRole.MUTED)
 
 
-def _station(world: LabState, name: str, mark_without_fault: Mark, families: Sequence[str]) -> Iterator[Span]:
-    """Show a part of the lab with its faults."""
+def _component_spans(
+    lab_state: LabState, name: str, mark_without_fault: Mark, families: Sequence[str]
+) -> Iterator[Span]:
+    """Yield the symbol and name of a part of the lab, followed by its active faults.
+
+    Args:
+        families: The name prefixes of the faults that belong to this part.
+    """
     fault_names = [
-        fault.name for fault in world.faults if fault.name.startswith(tuple(f"{family}-" for family in families))
+        fault.name for fault in lab_state.faults if fault.name.startswith(tuple(f"{family}-" for family in families))
     ]
     mark = Mark.BAD if fault_names else mark_without_fault
     yield sign(mark)
@@ -159,7 +169,7 @@ def _station(world: LabState, name: str, mark_without_fault: Mark, families: Seq
         yield f" {' '.join(fault_names)}", TextRole.BAD
 
 
-def _zones(nodes: Sequence[LabNode], width: int) -> Iterator[tuple[str, list[Span]]]:
+def _zone_rows(nodes: Sequence[LabNode], width: int) -> Iterator[tuple[str, list[Span]]]:
     """Yield the zones with their HSMs, wrapped to this width. Only the first line of a zone names it."""
     names = zone_names(node.zone for node in nodes)
     groups: dict[tuple[str, str], list[LabNode]] = {}
@@ -167,30 +177,30 @@ def _zones(nodes: Sequence[LabNode], width: int) -> Iterator[tuple[str, list[Spa
         groups.setdefault((node.cluster_id, node.zone), []).append(node)
     for (_, zone), members in groups.items():
         line: list[Span] = []
-        word = names[zone]
-        used = 0
+        zone_label = names[zone]
+        used_width = 0
         for node in members:
             tile = _tile(node)
             size = sum(cell_len(text) for text, _ in tile)
-            if line and used + size > width:
-                yield word, line
+            if line and used_width + size > width:
+                yield zone_label, line
                 line = []
-                word = ""
-                used = 0
+                zone_label = ""
+                used_width = 0
             line += tile
-            used += size
-        yield word, line
+            used_width += size
+        yield zone_label, line
 
 
 def _tile(node: LabNode) -> list[Span]:
     mark = node_mark(node)
-    trouble = " ".join(node.faults)
-    if not trouble and mark not in (Mark.REPORTED, Mark.PENDING):
-        trouble = node.state
+    problem = " ".join(node.faults)
+    if not problem and mark not in (Mark.REPORTED, Mark.PENDING):
+        problem = node.state
     name = f" {node.hsm_id}"
     gap = "  ", TextRole.PLAIN
-    if trouble:
-        return [sign(mark), (name, role(mark)), (f" {trouble}", role(mark)), gap]
+    if problem:
+        return [sign(mark), (name, role(mark)), (f" {problem}", role(mark)), gap]
     return [sign(mark), (name, TextRole.PLAIN), gap]
 
 
@@ -207,15 +217,15 @@ def _branch(zone: str, index: int, rows: Sequence[tuple[str, list[Span]]]) -> st
     return f"{stroke} az {zone:<3}"
 
 
-_ROOMY = 60
+_MIN_WIDTH_FOR_DESCRIPTIONS = 60
 """Width from which each kind of fault is explained."""
-_NONE: tuple[Spans, ...] = (
+_NO_LAB_LINES: tuple[Spans, ...] = (
     (("No lab is running.", TextRole.STRONG),),
     (("hsmctl lab up", TextRole.ACCENT), ("  starts one on this machine", TextRole.MUTED)),
 )
 
 
-_EMPTY: tuple[Spans, ...] = (
+_NO_HSM_LINES: tuple[Spans, ...] = (
     (("The lab has no HSM yet.", TextRole.STRONG),),
     keycap("I", "Make a cluster"),
 )
@@ -228,6 +238,7 @@ class LabScreen(BaseScreen):
     reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, FILTER)
     own: OwnData[LabState]
+    """Reads the lab's state in the background, and fills the table and the banner with it."""
     spans_clusters = True
 
     def __init__(self, session: ContextSession) -> None:
@@ -257,24 +268,24 @@ class LabScreen(BaseScreen):
         return "Lab"
 
     def body(self) -> ComposeResult:
-        """Lay out the verdict, the HSMs, and the lab with its faults beside those that can be injected."""
+        """Lay out the banner, the HSMs, and below them the active faults beside the available ones."""
         self.list_panel.entitle("HSM processes")
         yield from (self.verdict, self.list_panel)
         yield Area(self.detail_panel, Panel("Try", self._kinds, id="kinds"), id="below")
 
     def arguments(self, takes: ArgumentKind) -> list[str]:
         """Offer faults, active faults and scenarios for completion."""
-        world = self.own.value
-        if world is not None and takes is ArgumentKind.FAULT:
-            return [kind.name for kind in world.kinds]
-        if world is not None and takes is ArgumentKind.ACTIVE_FAULT:
-            return [*(fault.fault_id for fault in world.faults), "all"]
-        if world is not None and takes is ArgumentKind.SCENARIO:
-            return list(world.scenarios)
+        lab_state = self.own.value
+        if lab_state is not None and takes is ArgumentKind.FAULT:
+            return [kind.name for kind in lab_state.kinds]
+        if lab_state is not None and takes is ArgumentKind.ACTIVE_FAULT:
+            return [*(fault.fault_id for fault in lab_state.faults), "all"]
+        if lab_state is not None and takes is ArgumentKind.SCENARIO:
+            return list(lab_state.scenarios)
         return list(super().arguments(takes))
 
     def cluster_values(self, form: Form) -> FieldValues:
-        """Fill in nothing for a fault that is typed with options: not every fault concerns an HSM."""
+        """Return a form's initial values. Lab forms get none, because not every fault concerns an HSM."""
         if form.path[0] == "lab":
             return {}
         return super().cluster_values(form)
@@ -298,22 +309,27 @@ class LabScreen(BaseScreen):
         self.hsmctl_app.look(afresh=True)
 
     async def action_inject(self, words: str = "") -> None:
-        """Inject a fault at the selected HSM; after its name, the key, user or region it concerns."""
+        """Inject a fault at the selected HSM.
+
+        Args:
+            words: The fault's name, optionally followed by the key, user or region to affect. With options such as
+                `--hsm`, it is passed to `hsmctl lab fault inject` instead.
+        """
         if self.own.value is None:
             self.warn("the lab has not answered yet")
             return
         if any(word.startswith("-") for word in words.split()):
             await self.perform(INJECT._replace(form=("lab", "fault", "inject")), words)
             return
-        name, *about = words.split()[:2] or [""]
+        name, *targets = words.split()[:2] or [""]
         kind = next((kind for kind in self.own.value.kinds if kind.name == name), None)
         if kind is None:
             await self.prompt.open("inject ")
         else:
-            subject = None
-            if about:
-                subject = about[0]
-            fault = self._fault(kind, subject)
+            target = None
+            if targets:
+                target = targets[0]
+            fault = self._fault(kind, target)
             self._run_in_lab(lambda: f"injected {self.session.connection.use(LabProgram).inject(fault, None).name}")
 
     async def action_clear(self, fault_id: str = "") -> None:
@@ -377,33 +393,36 @@ class LabScreen(BaseScreen):
             raise UsageError(f"scenario {name}", f"it does not exist; known: {', '.join(scripts)}", ":play NAME")
         yield from lab.scenarios().play(parse(scripts[name]))
 
-    def _fault(self, kind: LabFaultKind, about: str | None) -> LabFault:
+    def _fault(self, kind: LabFaultKind, target: str | None) -> LabFault:
+        """Build a fault for the selected HSM. `target` is the key, user or region, if this kind takes one."""
         node = self.nodes.current
         hsm_id = node.hsm_id if node and "hsm" in kind.takes else None
-        subjects = {name: about for name in ("key", "user", "region") if name in kind.takes}
+        targets = {name: target for name in ("key", "user", "region") if name in kind.takes}
         return LabFault(
             name=kind.name,
             hsm=hsm_id,
-            key=subjects.get("key"),
-            user=subjects.get("user"),
-            region=subjects.get("region"),
+            key=targets.get("key"),
+            user=targets.get("user"),
+            region=targets.get("region"),
         )
 
-    def _show(self, world: LabState) -> None:
-        empty_text = _EMPTY if world.status.running else _NONE
+    def _show(self, lab_state: LabState) -> None:
+        empty_text = _NO_HSM_LINES if lab_state.status.running else _NO_LAB_LINES
         self.nodes.set_empty_text(empty_text)
-        self.nodes.show(sorted(world.status.nodes, key=lambda node: (rank(node_mark(node)), node.zone, node.hsm_id)))
-        self._kinds.draw(partial(fault_kind_lines, world))
+        self.nodes.show(
+            sorted(lab_state.status.nodes, key=lambda node: (rank(node_mark(node)), node.zone, node.hsm_id))
+        )
+        self._kinds.draw(partial(fault_kind_lines, lab_state))
 
     def _detail(self, room: Size) -> list[Spans]:
         """Describe the lab with its active faults, and the messages of the scenario."""
-        world = self.own.value
-        if world is None:
+        lab_state = self.own.value
+        if lab_state is None:
             return []
-        lines = [*active_fault_lines(world, self.session.connection.clock.now()), ()]
+        lines = [*active_fault_lines(lab_state, self.session.connection.clock.now()), ()]
         if self._scenario_messages:
             lines += [heading("Scenario"), *(((f" {text}", TextRole.PLAIN),) for text in self._scenario_messages), ()]
-        return [*lines, heading("Network"), *topology_lines(world, room.width)]
+        return [*lines, heading("Network"), *topology_lines(lab_state, room.width)]
 
     def _columns(self) -> tuple[TableColumn[LabNode], ...]:
         def mark(node: LabNode) -> Spans:
@@ -419,10 +438,10 @@ class LabScreen(BaseScreen):
             TableColumn(heading=("PROCESS",), text=lambda node: node.state, width=12),
             TableColumn(heading=("ADDRESS",), text=lambda node: node.address, width=14),
             TableColumn(
-                heading=("PID",), text=_process, role=TextRole.MUTED, width=8, align_right=True, from_width=112
+                heading=("PID",), text=_pid_text, role=TextRole.MUTED, width=8, align_right=True, from_width=112
             ),
             TableColumn(
-                heading=("MEMORY",), text=_memory, role=TextRole.MUTED, width=9, align_right=True, from_width=112
+                heading=("MEMORY",), text=_memory_text, role=TextRole.MUTED, width=9, align_right=True, from_width=112
             ),
             TableColumn(
                 heading=("WAITING",),
@@ -437,23 +456,25 @@ class LabScreen(BaseScreen):
         )
 
 
-def _verdict(world: LabState, width: int) -> list[Spans]:
-    status = world.status
+def _verdict(lab_state: LabState, width: int) -> list[Spans]:
+    status = lab_state.status
     if not status.running:
         return verdict_lines(Mark.UNPROVEN, "stopped", "The lab is not running", width)
     says = f"{sum(node.state == 'running' for node in status.nodes)} of {counted(len(status.nodes), 'HSM')} running"
-    if world.faults:
-        return verdict_lines(Mark.ATTENTION, "faults", f"{counted(len(world.faults), 'fault')} injected, {says}", width)
+    if lab_state.faults:
+        return verdict_lines(
+            Mark.ATTENTION, "faults", f"{counted(len(lab_state.faults), 'fault')} injected, {says}", width
+        )
     mark = min(map(node_mark, status.nodes), key=rank, default=Mark.REPORTED)
     word = "failed" if mark is Mark.BAD else "running"
     return verdict_lines(mark, word, f"{says}, no fault is active", width)
 
 
-def _process(node: LabNode) -> str:
+def _pid_text(node: LabNode) -> str:
     return str(node.pid or "–")
 
 
-def _memory(node: LabNode) -> str:
+def _memory_text(node: LabNode) -> str:
     if node.pss_kib:
         return f"{node.pss_kib / 1024:.1f} MiB"
     return "–"

@@ -1,4 +1,9 @@
-"""The journal of this machine, newest first, with all fields of the selected record."""
+"""The screen that shows the journal, newest record first, with all fields of the selected record.
+
+The journal is hsmctl's append-only log of changes and refused logins; each record is a JSON object with a `kind`. An
+*operation* is a change of several steps. Only its `operation-started` record holds the plan, so `Record` links each
+later record to that one to describe its step.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +43,7 @@ _FAILURE_ENDINGS = ("-refused", "-failed", "-hindered")
 """Endings of record kinds that mean a failure."""
 _HEX_LABELS = ("key-generated", "key-not-generated", "key-generate-unknown")
 """Kinds of records that hold a label as hexadecimal bytes."""
-_NONE: tuple[Spans, ...] = (
+_EMPTY_JOURNAL_LINES: tuple[Spans, ...] = (
     (("Nothing was changed from this machine yet.", TextRole.STRONG),),
     (("The journal records every change before it happens, and every refused login.", TextRole.MUTED),),
 )
@@ -49,9 +54,10 @@ class Record:
     """One line of the journal."""
 
     number: int
+    """The position in the journal, counted from 1."""
     fields: Mapping[str, Any]
     started: Mapping[str, Any] = field(default_factory=dict)
-    """The first record of the same operation, if there is one."""
+    """The `operation-started` record of the same operation; empty if there is none."""
 
     @property
     def kind(self) -> str:
@@ -86,7 +92,7 @@ class Record:
 
     @property
     def what(self) -> str:
-        """Return the operation, its step, or the fields of the record."""
+        """Return a one-line summary: the step or the operation's title, followed by the record's short fields."""
         words = []
         hidden = set(_HIDDEN_FIELDS)
         if subject := self._step or self._title:
@@ -121,12 +127,15 @@ class LogScreen(BaseScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, FILTER)
     has_verdict = True
     own: OwnData[Sequence[Record]]
+    """Reads the journal in the background, and fills the table and the banner with its records."""
 
     def __init__(self, session: ContextSession) -> None:
         self._failed = 0
         self._page: JournalPage | None = None
         self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log")
-        self.own = OwnData(self, "the journal", self._ask, show=self._show_records, judge=self._verdict, empty=_NONE)
+        self.own = OwnData(
+            self, "the journal", self._ask, show=self._show_records, judge=self._verdict, empty=_EMPTY_JOURNAL_LINES
+        )
         super().__init__(session, self.records)
 
     @property
@@ -187,7 +196,7 @@ class LogScreen(BaseScreen):
         facts += [
             fact for name, value in record.fields.items() if name not in _HIDDEN_FIELDS for fact in _facts(name, value)
         ]
-        steps = [_step(number, says, record) for number, says in enumerate(record.steps, 1)]
+        steps = [_step_line(number, says, record) for number, says in enumerate(record.steps, 1)]
         lines = list(section("", facts, room.width))
         if steps:
             lines += [heading("Steps"), *steps]
@@ -206,16 +215,16 @@ class LogScreen(BaseScreen):
             TableColumn(
                 heading=("WHAT",),
                 text=lambda record: f"{record.kind} {record.kind.replace('-', ' ')}",
-                draw=_drawn,
+                draw=_kind_cell,
                 width=22,
             ),
             TableColumn(heading=("ABOUT",), text=lambda record: record.what, width=20, fills=True),
-            TableColumn(heading=("BY",), text=_who, role=TextRole.MUTED, width=12, from_width=70),
+            TableColumn(heading=("BY",), text=_short_caller, role=TextRole.MUTED, width=12, from_width=70),
         )
 
 
 def _records(lines: Iterable[Mapping[str, Any]], first_number: int = 1) -> list[Record]:
-    """Pair each record with the first record of its operation."""
+    """Number the journal's lines, decode hexadecimal labels, and link each line to the start of its operation."""
     first_records: dict[str, Mapping[str, Any]] = {}
     records = []
     for number, fields in enumerate(lines, first_number):
@@ -226,10 +235,10 @@ def _records(lines: Iterable[Mapping[str, Any]], first_number: int = 1) -> list[
             label = from_hex(str(fields.get("label", "")))
         else:
             label = b""
-        shown = fields
+        readable_fields = fields
         if label:
-            shown = {**fields, "label": text(label)}
-        records.append(Record(number=number, fields=shown, started=first_records.get(operation, {})))
+            readable_fields = {**fields, "label": text(label)}
+        records.append(Record(number=number, fields=readable_fields, started=first_records.get(operation, {})))
     return records
 
 
@@ -238,18 +247,18 @@ def _plan(started: Mapping[str, Any]) -> Mapping[str, Any]:
     return plan if isinstance(plan, Mapping) else {}
 
 
-def _who(record: Record) -> str:
+def _short_caller(record: Record) -> str:
     return record.caller.rpartition("/")[2]
 
 
-def _step(number: int, says: str, record: Record) -> Spans:
+def _step_line(number: int, says: str, record: Record) -> Spans:
     """Show a step of the operation; the record's own step is highlighted."""
     is_own_step = number == record.fields.get("number")
     says_role = TextRole.STRONG if is_own_step else TextRole.MUTED
     return (f" {number:>3}  ", TextRole.MUTED), (says, says_role)
 
 
-def _drawn(record: Record) -> Spans:
+def _kind_cell(record: Record) -> Spans:
     mark = record.mark
     kind = f" {capital(record.kind.replace('-', ' '))}"
     if mark:

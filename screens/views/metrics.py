@@ -1,4 +1,9 @@
-"""The alerts that hsmctl ships for Prometheus, with the findings that meet their conditions now."""
+"""The screen that lists hsmctl's Prometheus alert rules and shows which of them would fire now.
+
+It does not contact Prometheus. It matches each `FindingAlert` against the findings of `hsmctl status` in the shared
+state (`FleetState`), from which the exported metrics are also made. `FILES` are the commands that write the files for
+Prometheus and Grafana.
+"""
 
 from __future__ import annotations
 
@@ -41,16 +46,17 @@ _WORST_FIRST = (Mark.BAD, Mark.ATTENTION, Mark.UNREADABLE, Mark.REPORTED)
 
 @dataclass(frozen=True, slots=True)
 class AlertCondition:
-    """An alert and the findings that meet its condition, each with the name of its cluster."""
+    """An alert rule, evaluated against the current findings."""
 
     alert: FindingAlert
     met: tuple[tuple[str, Problem], ...]
+    """The findings that would fire the alert, each with the name of its cluster."""
     unknown: bool
     """Whether something that the alert is about was not read."""
 
     @property
     def mark(self) -> Mark:
-        """Return its symbol."""
+        """Return the status symbol of the alert's row."""
         if any(finding.severity is StatusSeverity.CRITICAL for _, finding in self.met):
             return Mark.BAD
         if self.met:
@@ -61,7 +67,7 @@ class AlertCondition:
 
     @property
     def state(self) -> str:
-        """Return whether the condition is met."""
+        """Return the text of the CONDITION column: the number of findings, "unknown" or "not met"."""
         if self.met:
             return counted(len(self.met), "finding")
         if self.unknown:
@@ -111,7 +117,7 @@ class MetricsScreen(BaseScreen):
 
     def show(self) -> None:
         """Show the alerts, worst first."""
-        conditions = (_condition(alert, self.fleet) for alert in FINDING_ALERTS)
+        conditions = (_evaluate_alert(alert, self.fleet) for alert in FINDING_ALERTS)
         self.alerts.show(sorted(conditions, key=lambda condition: _WORST_FIRST.index(condition.mark)))
         self.list_panel.entitle("Alerts for Prometheus")
         self.verdict.draw(self._verdict)
@@ -119,14 +125,14 @@ class MetricsScreen(BaseScreen):
 
     def _verdict(self, room: Size) -> list[Spans]:
         alerts = self.alerts.rows.items
-        met = sum(bool(condition.met) for condition in alerts)
-        unknown = sum(condition.unknown and not condition.met for condition in alerts)
-        if met:
-            says = f"The conditions of {met} of {counted(len(alerts), 'alert')} are met"
+        firing_count = sum(bool(condition.met) for condition in alerts)
+        unknown_count = sum(condition.unknown and not condition.met for condition in alerts)
+        if firing_count:
+            says = f"The conditions of {firing_count} of {counted(len(alerts), 'alert')} are met"
             return verdict_lines(alerts[0].mark, "would fire", says, room.width)
-        if unknown:
+        if unknown_count:
             return verdict_lines(
-                Mark.UNREADABLE, "unknown", f"{counted(unknown, 'alert')} cannot be judged", room.width
+                Mark.UNREADABLE, "unknown", f"{counted(unknown_count, 'alert')} cannot be judged", room.width
             )
         return verdict_lines(Mark.REPORTED, "quiet", f"None of {counted(len(alerts), 'alert')} would fire", room.width)
 
@@ -139,7 +145,7 @@ class MetricsScreen(BaseScreen):
         return [*(line for block in blocks for line in block), *section("Alert", _facts(condition.alert), width)]
 
 
-def _condition(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
+def _evaluate_alert(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
     findings = [
         (cluster_name(status.cluster), finding) for status in fleet.statuses.values() for finding in status.findings
     ]

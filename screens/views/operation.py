@@ -1,4 +1,9 @@
-"""Operations started here or from the command line, with the steps and the log of the selected one."""
+"""The screen of operations, with the steps and the log of the selected one, and keys to resume or abandon it.
+
+An *operation* is a change of several steps that the journal records, so that another process can resume it. The list
+merges three sources into `OperationEntry` rows: the journal, which includes operations from the command line; *runs*
+(`RunningChange`), which this UI executes and which have live progress; and background commands that have no plan.
+"""
 
 from __future__ import annotations
 
@@ -47,14 +52,17 @@ from hsmctl.cluster.rules.takeover import risk_after
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationEntry:
-    """One operation."""
+    """One table row: an operation from the journal, a run in this UI, or both."""
 
     operation_id: str
+    """The row's key: the id in the journal, or the start time and title if there is no id."""
     plan: Plan
     run: RunningChange | None = None
+    """The live state, if this UI has run the operation."""
     journaled: Operation | None = None
+    """The operation as last read from the journal, if it is there."""
     elsewhere: str = ""
-    """Where another process is running it."""
+    """A phrase that names the other process that is running it; empty if there is none."""
     result: CommandResult | None = None
     """Set for a command without a plan, whose window was closed before it answered."""
 
@@ -147,7 +155,7 @@ class OperationEntry:
 
     @property
     def progress(self) -> str:
-        """Return the finished steps and all steps, as the views count them."""
+        """Return the numbers of finished steps and of all steps, such as `2/5`."""
         done, total = step_count(self.plan, self.done)
         return f"{done}/{total}"
 
@@ -161,13 +169,14 @@ class OperationEntry:
 
 
 def _command_entry(result: CommandResult) -> OperationEntry:
+    """Wrap a background command as an entry with an empty plan, so that the table can list it."""
     plan = Plan(title=result.title, region="", account="", made_at=result.began, cluster_id=None, steps=())
     run = RunningChange(plan=plan, began=result.began, ended=result.ended, error=result.error)
     return OperationEntry(operation_id=f"{result.began.isoformat()} {result.title}", plan=plan, run=run, result=result)
 
 
-def _unless_outdated(operation: Operation | None, run: RunningChange) -> Operation | None:
-    """Drop a reading of the journal that is older than the successful end of the run: it would seem interrupted."""
+def _discard_if_outdated(operation: Operation | None, run: RunningChange) -> Operation | None:
+    """Return the journal's operation, or None if it was read before the run succeeded and would look interrupted."""
     has_succeeded = not run.running and run.error is None
     if operation and has_succeeded and operation.state is OperationState.OPEN:
         return None
@@ -179,7 +188,7 @@ def _output_lines(result: CommandResult) -> list[Spans]:
 
 
 def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
-    """Show an error or an interruption, and how to continue. Nothing for running and successful operations."""
+    """Yield an operation's error or interruption and how to continue, or the other process that runs it."""
     reason = entry.journaled.reason if entry.journaled else ""
     if entry.interrupted and entry.journaled and (risk := risk_after(entry.journaled)):
         yield from note_lines(sign(Mark.BAD), risk, width)
@@ -197,7 +206,11 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
 
 
 def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
-    """Show the steps with the time they took and usually take, and a bar of both below the current one."""
+    """Yield the steps with their actual and usual durations, and a progress bar below the current one.
+
+    Args:
+        after: The number of leading steps to leave out.
+    """
     rows = [row for row in numbered_rows(entry.plan) if row.number > after]
     labels = number_labels(rows)
     for row in rows:
@@ -214,13 +227,13 @@ def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0)
             durations = [entry.run.spent(number, now) for number in row.step_numbers]
             if any(duration is not None for duration in durations):
                 spent = sum(filter(None, durations), timedelta())
-        usual = ""
+        usual_text = ""
         if step.usual and state is not StepState.DONE:
-            usual = f"usually {lasting(step.usual)}"
+            usual_text = f"usually {lasting(step.usual)}"
         spent_text = ""
         if spent is not None:
-            spent_text = _in_whole_seconds(spent)
-        times = ", ".join(filter(None, (spent_text, usual)))
+            spent_text = _duration_text(spent)
+        times = ", ".join(filter(None, (spent_text, usual_text)))
         if in_progress:
             says_role = TextRole.STRONG
         elif mark not in (None, Mark.REPORTED):
@@ -237,10 +250,10 @@ def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0)
         yield apart(first, ((times, times_role),), width)
         yield from more
         if in_progress and spent is not None and step.usual:
-            yield _bar(spent / step.usual, width)
+            yield _time_bar(spent / step.usual, width)
 
 
-def _bar(share: float, width: int) -> Spans:
+def _time_bar(share: float, width: int) -> Spans:
     """Show the time spent as a share of the usual time, which says nothing about the work that is left."""
     late = " longer than usual" if share > 1 else ""
     room = max(1, width - _INDENT - len(late))
@@ -250,7 +263,7 @@ def _bar(share: float, width: int) -> Spans:
     return (" " * _INDENT, TextRole.PLAIN), *bar, (late, TextRole.WARN)
 
 
-def _in_whole_seconds(time: timedelta) -> str:
+def _duration_text(time: timedelta) -> str:
     """Return a length of time, without fractions of a second."""
     return lasting(timedelta(seconds=int(time.total_seconds())))
 
@@ -276,7 +289,7 @@ def operation_facts(entry: OperationEntry) -> Iterator[Fact]:
                 yield capital(name.replace("_", " ").replace("hsm", "HSM")), value.splitlines()[0]
 
 
-_NONE: tuple[Spans, ...] = (
+_NO_OPERATION_LINES: tuple[Spans, ...] = (
     (("Every change is listed here, with its steps and progress.", TextRole.MUTED),),
     (
         ("2", TextRole.KEY),
@@ -286,12 +299,12 @@ _NONE: tuple[Spans, ...] = (
     ),
 )
 _INDENT = 6
-_LOG = 5
+_MIN_LOG_LINES = 5
 """Least number of log lines shown."""
-_FRAME = 14
-"""Columns that a window takes beside its text."""
-_WINDOW = 110
-_REASON_WINDOW = 96
+_WINDOW_FRAME_WIDTH = 14
+"""The columns that a window's border and padding take."""
+_RESULT_WINDOW_WIDTH = 110
+_REASON_WINDOW_WIDTH = 96
 
 
 class OperationScreen(BaseScreen):
@@ -323,7 +336,7 @@ class OperationScreen(BaseScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line, which include resuming while an interrupted operation is selected."""
+        """Return the commands for the footer, with resume and abandon if the selected operation is interrupted."""
         if self.current:
             return (FIX._replace(label="resume"), ABANDON, *self.main_commands)
         return self.main_commands
@@ -358,7 +371,7 @@ class OperationScreen(BaseScreen):
         """Combine running changes with the journal, newest first."""
         empty_text: Sequence[Spans]
         if self._error is None:
-            empty_text = _NONE
+            empty_text = _NO_OPERATION_LINES
         else:
             empty_text = error_lines(self._error, self.size.width, self.runnable)
         self.operations.set_empty_text(empty_text)
@@ -398,7 +411,7 @@ class OperationScreen(BaseScreen):
         self.show()
 
     def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
-        """Return the listed operations, and by id where those run that this process does not run."""
+        """Return the journal's recent operations, and by operation id the other process that runs each, if any."""
         service = self.session.connection.operations
         self._page = read_page(self.session.connection.journal, self._page)
         operations = self._page.operations()
@@ -428,7 +441,7 @@ class OperationScreen(BaseScreen):
             lines += [
                 (),
                 first,
-                *_left_lines(leaves_behind(self.session.connection, entry.journaled, ask_aws=False), width),
+                *_leftover_lines(leaves_behind(self.session.connection, entry.journaled, ask_aws=False), width),
             ]
         return capital(entry.plan.title), lines
 
@@ -459,7 +472,7 @@ class OperationScreen(BaseScreen):
             self._ask_to_abandon(operation)
 
     def _ask_to_abandon(self, operation: Operation) -> None:
-        def answered(reason: str | None) -> None:
+        def abandon_if_confirmed(reason: str | None) -> None:
             if reason:
                 self.abandon(operation, reason)
 
@@ -467,9 +480,9 @@ class OperationScreen(BaseScreen):
         effects = [
             (("Its remaining steps will not run, and nothing is undone.", TextRole.PLAIN),),
             (),
-            *_left_lines(left_behind, min(self.size.width, _REASON_WINDOW) - _FRAME),
+            *_leftover_lines(left_behind, min(self.size.width, _REASON_WINDOW_WIDTH) - _WINDOW_FRAME_WIDTH),
         ]
-        self.app.push_screen(ReasonWindow(f"Abandon: {operation.plan.title}", effects, "Abandon"), answered)
+        self.app.push_screen(ReasonWindow(f"Abandon: {operation.plan.title}", effects, "Abandon"), abandon_if_confirmed)
 
     @work(group="journal")
     async def abandon(self, operation: Operation, reason: str) -> None:
@@ -478,13 +491,14 @@ class OperationScreen(BaseScreen):
         try:
             closed = await call(lambda: connection.operations.abandon(operation.operation_id, reason))
             left_behind = await call(lambda: leaves_behind(connection, closed, ask_aws=True))
-            lines = _left_lines(left_behind, min(self.size.width, _WINDOW) - _FRAME)
+            lines = _leftover_lines(left_behind, min(self.size.width, _RESULT_WINDOW_WIDTH) - _WINDOW_FRAME_WIDTH)
             self.app.push_screen(ResultWindow(f"Abandoned: {closed.plan.title}", lines))
         except HsmctlError as error:
             self.warn(error_text(error))
         self.hsmctl_app.look_anew()
 
     def _entries(self) -> list[OperationEntry]:
+        """Merge runs, journaled operations and background commands: running first, then interrupted, then newest."""
         account = self.session.fleet.account
         journaled = {operation.operation_id: operation for operation in self._journaled}
         # A resumed operation ran more than once: the last run has the current state.
@@ -494,21 +508,23 @@ class OperationScreen(BaseScreen):
                 operation_id=name,
                 plan=run.plan,
                 run=run,
-                journaled=_unless_outdated(journaled.pop(run.operation_id, None), run),
+                journaled=_discard_if_outdated(journaled.pop(run.operation_id, None), run),
             )
             for name, run in runs.items()
         ]
         # All contexts share the journal: skip operations of other accounts.
-        of_account = [
+        account_operations = [
             operation for operation in journaled.values() if not account or operation.plan.account in ("", account)
         ]
         entries += [
             OperationEntry(operation_id=operation.operation_id, plan=operation.plan, journaled=operation)
-            for operation in of_account
+            for operation in account_operations
         ]
         entries += map(_command_entry, self.hsmctl_app.background_commands.results)
         entries = [replace(entry, elsewhere=self._elsewhere.get(entry.operation_id, "")) for entry in entries]
-        return sorted(entries, key=lambda entry: (not entry.running, not entry.interrupted, -_seconds(entry.began)))
+        return sorted(
+            entries, key=lambda entry: (not entry.running, not entry.interrupted, -_timestamp_or_zero(entry.began))
+        )
 
     def _verdict(self, room: Size) -> list[Spans]:
         entries = self.operations.rows.items
@@ -549,20 +565,20 @@ class OperationScreen(BaseScreen):
         if lines:
             lines.append(())
         lines += [*steps, (), *fact_lines(operation_facts(entry), room.width)]
-        log_height = max(_LOG, room.height - len(lines) - 2)
+        log_height = max(_MIN_LOG_LINES, room.height - len(lines) - 2)
         if messages := list(log_lines(entry))[-log_height:]:
             lines += [(), heading("Log", "UTC"), *messages]
         return lines
 
     def _columns(self) -> tuple[TableColumn[OperationEntry], ...]:
-        def began(line: OperationEntry) -> str:
+        def age_text(line: OperationEntry) -> str:
             return age(self.session.connection.clock.now(), line.began)
 
-        def took(line: OperationEntry) -> str:
+        def duration_text(line: OperationEntry) -> str:
             time = line.took(self.session.connection.clock.now())
             if time is None:
                 return ""
-            return _in_whole_seconds(time)
+            return _duration_text(time)
 
         return (
             TableColumn(
@@ -572,13 +588,13 @@ class OperationScreen(BaseScreen):
                 width=30,
                 grows=True,
             ),
-            TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state, width=10),
+            TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state_cell, width=10),
             TableColumn(heading=("STEPS",), text=lambda line: line.progress, width=6, align_right=True),
-            TableColumn(heading=("TIME",), text=took, width=10, align_right=True, from_width=90),
+            TableColumn(heading=("TIME",), text=duration_text, width=10, align_right=True, from_width=90),
             TableColumn(
                 heading=("AGE",),
-                text=began,
-                sort_key=lambda line: -_seconds(line.began),
+                text=age_text,
+                sort_key=lambda line: -_timestamp_or_zero(line.began),
                 role=TextRole.MUTED,
                 width=6,
                 align_right=True,
@@ -589,16 +605,16 @@ class OperationScreen(BaseScreen):
         )
 
 
-def _left_lines(things: Sequence[LeftBehind], width: int) -> list[Spans]:
+def _leftover_lines(leftovers: Sequence[LeftBehind], width: int) -> list[Spans]:
     """Format what an operation leaves behind, so that the commands stand out."""
     lines: list[Spans] = []
-    for text in left_behind_lines(things):
+    for text in left_behind_lines(leftovers):
         text_role = TextRole.ACCENT if text.startswith("    ") else TextRole.PLAIN
         lines += wrap_spans(((text, text_role),), width)
     return lines
 
 
-def _state(entry: OperationEntry) -> Spans:
+def _state_cell(entry: OperationEntry) -> Spans:
     if entry.mark is Mark.REPORTED:
         state_role = TextRole.PLAIN
     else:
@@ -606,7 +622,7 @@ def _state(entry: OperationEntry) -> Spans:
     return ((entry.state, state_role),)
 
 
-def _seconds(moment: datetime | None) -> float:
+def _timestamp_or_zero(moment: datetime | None) -> float:
     if moment:
         return moment.timestamp()
     return 0.0

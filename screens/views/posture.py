@@ -1,4 +1,8 @@
-"""The rules of auditors for a cluster and its AWS account: what is broken, why it matters, and the next step."""
+"""The screen of `hsmctl posture check`: audit rules for a cluster and its AWS account, with their results.
+
+Each row is a `PostureResult`: one rule, its outcome (broken, unknown, kept or not applicable), and its `observations`,
+the individual findings behind that outcome. The detail pane says why the rule matters and which commands fix it.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import PostureResult
 from hsmctl.posture.rules.observation import PostureOutcome
 
-_WORDS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed", PostureOutcome.NOT_APPLICABLE: "n/a"}
+_OUTCOME_LABELS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed", PostureOutcome.NOT_APPLICABLE: "n/a"}
 
 
 def mark_of(result: PostureResult) -> Mark:
@@ -39,14 +43,15 @@ def mark_of(result: PostureResult) -> Mark:
     return result.outcome.mark_for(result.severity)
 
 
-def _outcome(result: PostureResult) -> Spans:
+def _outcome_cell(result: PostureResult) -> Spans:
     mark = mark_of(result)
     if result.outcome is PostureOutcome.BROKEN:
         return sign(mark), (f" {result.severity}", role(mark))
-    return sign(mark), (f" {_WORDS.get(result.outcome, result.outcome)}", TextRole.PLAIN)
+    return sign(mark), (f" {_OUTCOME_LABELS.get(result.outcome, result.outcome)}", TextRole.PLAIN)
 
 
 def _observations_text(result: PostureResult) -> str:
+    """Return the findings that decided a rule's outcome, or the rule's own text if there are none."""
     return (
         "; ".join(observation.says for observation in result.observations if observation.outcome is result.outcome)
         or result.rule.says
@@ -58,8 +63,8 @@ COLUMNS: tuple[TableColumn[PostureResult], ...] = (
     TableColumn(heading=("RULE",), text=lambda result: result.rule.rule_id, width=6),
     TableColumn(
         heading=("RESULT",),
-        text=lambda result: f"{result.outcome} {_WORDS.get(result.outcome, '')} {result.severity}",
-        draw=_outcome,
+        text=lambda result: f"{result.outcome} {_OUTCOME_LABELS.get(result.outcome, '')} {result.severity}",
+        draw=_outcome_cell,
         sort_key=lambda result: _ORDER[result.outcome],
         width=10,
         grows=True,
@@ -78,6 +83,7 @@ class PostureScreen(ClusterBaseScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, COPY, REFRESH, FILTER)
     split = "-beside"
     own: OwnData[PostureReport]
+    """Runs the check in the background, and fills the table and the banner with its report."""
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self.rules: Table[PostureResult] = Table(
@@ -89,7 +95,7 @@ class PostureScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """Return the next command for the selected rule, else its id."""
+        """Return the text to copy: the selected rule's first fix, else its id."""
         result = self.rules.current
         if result:
             return next(_fixes(result), result.rule.rule_id)
@@ -136,12 +142,12 @@ class PostureScreen(ClusterBaseScreen):
             if observation.waiver:
                 waived = f": accepted, {observation.waiver}"
             lines += note_lines(("·", TextRole.MUTED), f"{observation.says}{evidence}{waived}", width)
-        about = ("Severity", result.severity), ("Source", result.rule.basis), ("About", result.scope)
+        rule_facts = ("Severity", result.severity), ("Source", result.rule.basis), ("About", result.scope)
         return [
             *lines,
             (),
             *command_lines(for_shell(tuple(_fixes(result)), self.session.connection.context), width),
-            *section("Rule", about, width),
+            *section("Rule", rule_facts, width),
         ]
 
 
@@ -150,6 +156,7 @@ def _fixes(result: PostureResult) -> Iterator[str]:
 
 
 def _verdict(report: PostureReport, width: int) -> list[Spans]:
+    """Return the banner with the number of rules for each outcome. The report lists its worst result first."""
     counts = Counter(result.outcome for result in report.results)
     broken = counts[PostureOutcome.BROKEN]
     unknown = counts[PostureOutcome.UNKNOWN]
@@ -161,7 +168,7 @@ def _verdict(report: PostureReport, width: int) -> list[Spans]:
     else:
         word = "passed"
     says = ", ".join(
-        f"{counts[outcome]} {_WORDS.get(outcome, outcome)}" for outcome in PostureOutcome if counts[outcome]
+        f"{counts[outcome]} {_OUTCOME_LABELS.get(outcome, outcome)}" for outcome in PostureOutcome if counts[outcome]
     )
     says = "; ".join((says, *report.waiver_warnings))
     return verdict_lines(mark, word, f"{counted(len(report.results), 'rule')}: {says}", width)

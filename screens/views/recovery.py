@@ -1,4 +1,9 @@
-"""Whether a cluster can be recovered, what the loss of each zone would mean, and its capacity."""
+"""The screen that shows whether a cluster can be recovered, would survive the loss of an AZ, and has capacity left.
+
+It merges three *parts*, listed in `_PARTS`: the results of `hsmctl recovery`, `cluster capacity` and `cluster what-if`.
+Each is read in its own background worker and appears when it is ready. A row is one `RecoveryFinding`, whose `says` is
+the result as a sentence and whose `fix` is the next command.
+"""
 
 from __future__ import annotations
 
@@ -59,48 +64,48 @@ FORMS = (
 
 
 class RecoveryRow(NamedTuple):
-    """One statement, and the question that it answers."""
+    """One table row. `about` is the finding's group, such as "Backups" or "If us-east-1a fails"."""
 
     about: str
     finding: RecoveryFinding
 
 
-def _report(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
+def _read_recovery_rows(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
     report = connection.use(RecoveryReports).report(cluster, seconds=seconds_left())
     groups = {"Backups": report.home, "Failover": report.standby}
     return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 
 
-def _zones(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
+def _read_zone_loss_rows(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
     facts = connection.use(WhatIfs).facts(cluster, seconds_left())
     groups = {f"If {loss.name} fails": after(facts, loss).findings for loss in losses(cluster)}
     return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 
 
-def _capacity(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
+def _read_capacity_rows(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
     return [
         RecoveryRow("Capacity", capacity.finding)
         for capacity in connection.use(Capacities).read(cluster, seconds_left())
     ]
 
 
-def _topic(finding: RecoveryFinding) -> str:
+def _finding_title(finding: RecoveryFinding) -> str:
     return capital(printable(finding.title))
 
 
-_WORDS = dict(zip(FindingLevel, ("failed", "unknown", "with warnings", "passed"), strict=True))
-_VERDICTS = dict(zip(FindingLevel, ("at risk", "unknown", "warning", "ready"), strict=True))
+_COUNT_LABELS = dict(zip(FindingLevel, ("failed", "unknown", "with warnings", "passed"), strict=True))
+_BANNER_WORDS = dict(zip(FindingLevel, ("at risk", "unknown", "warning", "ready"), strict=True))
 _PARTS: Mapping[str, Callable[[Connection, Cluster], list[RecoveryRow]]] = {
-    "Backups and failover": _report,
-    "Capacity": _capacity,
-    "Loss of an AZ": _zones,
+    "Backups and failover": _read_recovery_rows,
+    "Capacity": _read_capacity_rows,
+    "Loss of an AZ": _read_zone_loss_rows,
 }
 COLUMNS: tuple[TableColumn[RecoveryRow], ...] = (
     TableColumn(heading=("ABOUT",), text=lambda row: row.about, role=TextRole.MUTED, width=10, grows=True),
     TableColumn(
         heading=("WHAT",),
-        text=lambda row: f"{row.finding.level} {row.finding.topic} {_topic(row.finding)}",
-        draw=lambda row: (sign(row.finding.level.mark), (f" {_topic(row.finding)}", TextRole.PLAIN)),
+        text=lambda row: f"{row.finding.level} {row.finding.topic} {_finding_title(row.finding)}",
+        draw=lambda row: (sign(row.finding.level.mark), (f" {_finding_title(row.finding)}", TextRole.PLAIN)),
         width=16,
         grows=True,
     ),
@@ -130,7 +135,7 @@ class RecoveryScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """Return the next command for the selected statement, else its text."""
+        """Return the text to copy: the selected finding's fix, else its sentence."""
         row = self.rows.current
         if row:
             return row.finding.fix or row.finding.says
@@ -138,14 +143,14 @@ class RecoveryScreen(ClusterBaseScreen):
 
     @property
     def detail_title(self) -> str:
-        """Return what the selected statement is about."""
+        """Return the group of the selected finding."""
         if self.rows.current:
             return self.rows.current.about or "Details"
         return "Details"
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the fix of the selected statement."""
+        """Return the fix of the selected finding."""
         row = self.rows.current
         if row:
             return Fix.of_hint(row.finding.fix)
@@ -177,6 +182,7 @@ class RecoveryScreen(ClusterBaseScreen):
 
     @work(group="recovery")
     async def _read(self, part: str) -> None:
+        """Read one part and merge its rows into the table. An error becomes a row of its own."""
         connection = self.session.connection
         cluster = self.cluster
         try:
@@ -195,12 +201,12 @@ class RecoveryScreen(ClusterBaseScreen):
         levels = Counter(row.finding.level for row in self.rows.rows.items)
         level = FindingLevel.worst(levels, FindingLevel.OK)
         says = ", ".join(
-            f"{levels[counted_level]} {word}" for counted_level, word in _WORDS.items() if levels[counted_level]
+            f"{levels[counted_level]} {word}" for counted_level, word in _COUNT_LABELS.items() if levels[counted_level]
         )
         if self._reading and level is not FindingLevel.BAD:
             verdict = Mark.PENDING, "reading", "Reading backups, regions, keys and clients"
         else:
-            verdict = level.mark, _VERDICTS[level], f"{counted(levels.total(), 'check')}: {says}"
+            verdict = level.mark, _BANNER_WORDS[level], f"{counted(levels.total(), 'check')}: {says}"
         parts = ((self._part_mark(part), part) for part in _PARTS)
         return [*verdict_lines(*verdict, room.width), marked(parts)]
 
@@ -215,7 +221,7 @@ class RecoveryScreen(ClusterBaseScreen):
         finding = self.rows.current.finding
         width = room.width
         fix = fix_title(self.selected_fix)
-        lines = finding_lines(finding.level.mark, _topic(finding), capital(finding.says), width, fix=fix)
+        lines = finding_lines(finding.level.mark, _finding_title(finding), capital(finding.says), width, fix=fix)
         lines += command_lines((finding.fix,), width)
         if finding.names:
             lines += [heading("About"), *muted_lines(", ".join(finding.names), width)]

@@ -1,4 +1,8 @@
-"""Details of a cluster: certificate chains and running changes."""
+"""Builds two parts of the HSMs tab: a cluster's certificate chains and its running changes.
+
+`ClusterScreen` puts the lines into its panes. A line is `Spans`, a tuple of (text, style role) pairs, and `sign` turns
+a `Mark` into a coloured symbol such as a tick.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,10 @@ from hsmctl.base.marks import Mark
 
 
 def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
-    """Show each certificate chain. The symbol means that AWS shows the certificate, not that it is verified."""
+    """Yield a line for each certificate chain.
+
+    A tick means that AWS returns the certificate, not that it is verified.
+    """
     certificates = cluster.certificates
     if not any(
         (
@@ -27,19 +34,21 @@ def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
         return
     yield ((" Certificates", TextRole.HEADING),)
     if certificates.hsm or certificates.aws_hardware or certificates.manufacturer_hardware:
-        yield from _chain("AWS", ("HSM", certificates.hsm), ("AWS hardware", certificates.aws_hardware), "AWS root")
+        yield from _chain_line(
+            "AWS", ("HSM", certificates.hsm), ("AWS hardware", certificates.aws_hardware), "AWS root"
+        )
         manufacturer = ("manufacturer hardware", certificates.manufacturer_hardware)
-        yield from _chain("Vendor", ("HSM", certificates.hsm), manufacturer, "manufacturer root")
+        yield from _chain_line("Vendor", ("HSM", certificates.hsm), manufacturer, "manufacturer root")
     request: tuple[str, str | None]
     if certificates.csr and not certificates.cluster:
         request = ("signing request", certificates.csr)
     else:
         request = ("cluster", certificates.cluster)
-    yield from _chain("Yours", request, "customer CA")
+    yield from _chain_line("Yours", request, "customer CA")
 
 
 def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Spans]:
-    """Describe the running changes of this cluster that were started here."""
+    """Yield the progress of each change to this cluster that this UI started and is still running."""
     cluster_runs = [run for run in runs if run.running and run.plan.cluster_id == cluster.cluster_id]
     for run in cluster_runs:
         if run.messages:
@@ -49,8 +58,13 @@ def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Sp
         yield from note_lines(sign(Mark.PENDING), f"{run.plan.title}: {run.position}, {says}")
 
 
-def _chain(name: str, *links: tuple[str, str | None] | str) -> Iterator[Spans]:
-    """Yield one chain. Only the name of the root is shown, because AWS does not provide the root."""
+def _chain_line(name: str, *links: tuple[str, str | None] | str) -> Iterator[Spans]:
+    """Yield the line of one certificate chain.
+
+    Args:
+        links: The certificates from leaf to root, each as a label and its PEM text, or None if it is missing. The root
+            is only a name, because AWS does not provide it.
+    """
     spans: list[Span] = [(f" {name:<7}", TextRole.MUTED)]
     for index, link in enumerate(links):
         if index:

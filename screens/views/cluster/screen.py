@@ -1,4 +1,9 @@
-"""The list of a cluster's HSMs, and its facts from AWS."""
+"""The HSMs tab: a table of one cluster's HSMs, with details of the selected HSM and of the cluster.
+
+The screen reads nothing itself. It draws `self.fleet`, the shared state that background reads keep current, and the
+base class calls `show` when that changes. `HsmFigures` holds one HSM's health mark and its counts of keys, users and
+sessions. The verdict is the banner above the table.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +50,7 @@ _NO_HSM = (
 
 
 def _total_if_number(word: str) -> str:
+    """Return the form field that a bare argument fills: `:scale 3` sets `total`."""
     return "total" if word.isdecimal() else ""
 
 
@@ -76,14 +82,14 @@ class ClusterScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """Return the id of the selected HSM."""
+        """Return the id of the selected HSM, or of the cluster if no HSM is selected."""
         if self.hsms.current:
             return self.hsms.current.hsm_id
         return self._cluster.cluster_id
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         if needs_initialization(self):
             return (INITIALIZATION, ADD, DESCRIBE)
         if self.problem:
@@ -105,7 +111,7 @@ class ClusterScreen(ClusterBaseScreen):
         yield self._busiest
 
     def show(self) -> None:
-        """Show the current data."""
+        """Redraw the table, the panes and the session plot from the shared state."""
         cluster = self.cluster
         status = self.fleet.statuses.get(self.cluster.cluster_id)
         self._figures = {
@@ -117,7 +123,7 @@ class ClusterScreen(ClusterBaseScreen):
         elif facts:
             sessions = facts.sessions.value if isinstance(facts.sessions, Ok) else {}
             samples = sorted(
-                (sample for of_hsm in sessions.values() for sample in of_hsm),
+                (sample for hsm_samples in sessions.values() for sample in hsm_samples),
                 key=lambda sample: (sample.at, sample.value),
             )
             self._busiest.show(samples, samples[0].at if samples else facts.at, facts.at)
@@ -142,18 +148,18 @@ class ClusterScreen(ClusterBaseScreen):
             self.action_describe()
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return how many HSMs work, or the worst problem of one."""
+        """Return the banner: the worst problem of an HSM or the cluster, or else how many HSMs are active."""
         cluster = self.cluster
         mark, count = next(area_marks(cluster, self.fleet))
         problems = problems_of(cluster, self.fleet)
         worst = next((problem for problem in problems if screen_of(problem) in ("hsm", "cluster")), None)
-        troubled = [figures.mark for figures in self._figures.values() if rank(figures.mark) < rank(Mark.PENDING)]
+        problem_marks = [figures.mark for figures in self._figures.values() if rank(figures.mark) < rank(Mark.PENDING)]
         if worst:
             return verdict_lines(*problem_verdict(worst), room.width)
-        if troubled:
-            says = f"Problems on {len(troubled)} of {counted(len(cluster.hsms), 'HSM')}"
+        if problem_marks:
+            says = f"Problems on {len(problem_marks)} of {counted(len(cluster.hsms), 'HSM')}"
             word = problem_word(problems[0]) if problems else "unknown"
-            return verdict_lines(min(troubled, key=rank), word, says, room.width)
+            return verdict_lines(min(problem_marks, key=rank), word, says, room.width)
         if mark is None or not cluster.hsms or self.fleet.unread_because:
             return verdict_lines(*cluster_verdict(cluster, self.fleet), room.width)
         zones = counted(len({hsm.zone for hsm in cluster.hsms}), "AZ")
@@ -180,21 +186,27 @@ class ClusterScreen(ClusterBaseScreen):
     def _columns(self) -> tuple[TableColumn[Hsm], ...]:
         """Return the columns. They read the current data each time they are drawn."""
 
-        def name(hsm: Hsm) -> Spans:
+        def draw_id(hsm: Hsm) -> Spans:
             return sign(self._figures[hsm.hsm_id].mark), (f" {hsm.hsm_id}", TextRole.PLAIN)
 
-        def zone(hsm: Hsm) -> str:
+        def zone_text(hsm: Hsm) -> str:
             return zone_names(self.cluster.subnets or (hsm.zone,)).get(hsm.zone, hsm.zone)
 
-        def count(title: str, number_of: Callable[[HsmFigures], float | None], from_width: int = 0) -> TableColumn[Hsm]:
+        def count_column(
+            title: str, number_of: Callable[[HsmFigures], float | None], from_width: int = 0
+        ) -> TableColumn[Hsm]:
             def text(hsm: Hsm) -> str:
                 return count_text(number_of(self._figures[hsm.hsm_id]))
 
             width = max(6, len(title))
             return TableColumn(heading=(title,), text=text, width=width, align_right=True, from_width=from_width)
 
-        def keys(figures: HsmFigures) -> int | None:
-            """Return an HSM's key count; a check's is newer than CloudWatch's, but through a host it may lack users."""
+        def key_count(figures: HsmFigures) -> int | None:
+            """Return an HSM's key count from the last sync check, or else from CloudWatch.
+
+            The check's count is newer, but a check through a client host may miss the keys of some users. CloudWatch is
+            preferred then.
+            """
             check = self.fleet.check(self.cluster)
             if check.through_host and figures.keys is not None:
                 return figures.keys
@@ -204,7 +216,7 @@ class ClusterScreen(ClusterBaseScreen):
                 return listing.total or len(listing.keys)
             return figures.keys
 
-        def why(hsm: Hsm) -> str:
+        def problem_text(hsm: Hsm) -> str:
             figures = self._figures[hsm.hsm_id]
             if figures.behind:  # the sentence about its key fits only into the details
                 return figures.state
@@ -212,19 +224,19 @@ class ClusterScreen(ClusterBaseScreen):
                 return own_problem
             return figures.state if figures.is_troubled else ""
 
-        def drawn_why(hsm: Hsm) -> Spans:
-            return ((why(hsm), role(self._figures[hsm.hsm_id].mark)),)
+        def draw_problem(hsm: Hsm) -> Spans:
+            return ((problem_text(hsm), role(self._figures[hsm.hsm_id].mark)),)
 
         return (
-            TableColumn(heading=("HSM",), text=lambda hsm: hsm.hsm_id, draw=name, width=17, grows=True),
-            TableColumn(heading=("ZONE",), text=zone, width=4, grows=True),
+            TableColumn(heading=("HSM",), text=lambda hsm: hsm.hsm_id, draw=draw_id, width=17, grows=True),
+            TableColumn(heading=("ZONE",), text=zone_text, width=4, grows=True),
             TableColumn(heading=("STATE",), text=lambda hsm: state_word(hsm.state), width=6, grows=True),
             TableColumn(heading=("ADDRESS",), text=lambda hsm: hsm.address or "–", width=11, grows=True, from_width=90),
             TableColumn(
                 heading=("INTERFACE",), text=lambda hsm: hsm.eni_id, role=TextRole.MUTED, width=21, from_width=150
             ),
-            count("KEYS", keys),
-            count("USERS", lambda figures: figures.users, 100),
-            count("SESSIONS", lambda figures: figures.sessions),
-            TableColumn(heading=("PROBLEM",), text=why, draw=drawn_why, width=8, fills=True),
+            count_column("KEYS", key_count),
+            count_column("USERS", lambda figures: figures.users, 100),
+            count_column("SESSIONS", lambda figures: figures.sessions),
+            TableColumn(heading=("PROBLEM",), text=problem_text, draw=draw_problem, width=8, fills=True),
         )

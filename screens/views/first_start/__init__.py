@@ -1,1 +1,1 @@
-"""What the first start shows and asks."""
+"""The panels and the setup dialog that `hsmctl ui` shows when nothing is configured yet."""

@@ -1,4 +1,9 @@
-"""The two panels of the first start: connect to AWS, or try the lab."""
+"""The two panels that `hsmctl ui` offers when nothing is configured: connect to AWS, or try the lab.
+
+`AwsPanel` collects the profile, region and name of the first *context* (a named set of connection settings) and posts
+`SetupWanted`. `LabPanel` starts the *lab*, an emulation of AWS and HSMs on this machine, optionally with a fault to
+find, and posts `Chosen`. The first-start app handles both messages.
+"""
 
 from __future__ import annotations
 
@@ -37,13 +42,14 @@ from hsmctl.base.text_format import counted, printable, some
 if TYPE_CHECKING:
     from hsmctl.cli.session import Session
 
-_PAUSE = 0.4
-"""Seconds that a profile and a region must stay chosen before AWS is asked."""
+_SIGN_IN_DELAY = 0.4
+"""Seconds that the profile and region must stay unchanged before a sign-in is tried."""
 _ENVIRONMENT = AwsProfile(name="", sign_in="environment or role")
+"""The list entry for credentials that come from environment variables or a role, not from a profile."""
 
 
 class Chosen(Message):
-    """The user has chosen how to start."""
+    """Posted when the main UI can start. `options` holds its global options, such as `context` or `region`."""
 
     def __init__(self, **options: str) -> None:
         super().__init__()
@@ -51,7 +57,7 @@ class Chosen(Message):
 
 
 class SetupWanted(Message):
-    """The user has chosen the profile, region and name of a context."""
+    """Posted when the user has chosen the profile, region and name of a context, to start the setup dialog."""
 
     def __init__(self, flags: Flags, answers: Answers, *, prompts: bool) -> None:
         super().__init__()
@@ -62,7 +68,7 @@ class SetupWanted(Message):
 
 
 class ChoiceList(Choice):
-    """Choices one below the other: up and down choose, and letters are left to the screen."""
+    """A vertical list of options that is operated with the arrow keys. Letters are left to the screen."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("down,j", "step(1)"),
@@ -74,21 +80,21 @@ class ChoiceList(Choice):
         """Enter was pressed."""
 
     def on_key(self, event: Key) -> None:
-        """Do not choose by letters, as a form does."""
+        """Turn off the inherited selection by first letter."""
         event.prevent_default()
 
     def action_take(self) -> None:
-        """Say that the choice is made."""
+        """Post `Taken` to confirm the selected option."""
         self.post_message(self.Taken())
 
     def action_step(self, by: int) -> None:
-        """Choose the next or the previous one."""
+        """Select the next option (1) or the previous one (-1), wrapping around."""
         values = [option.value for option in self.options]
         self.choose(values[(values.index(self.value) + by) % len(values)])
 
 
 class AwsPanel(Panel):
-    """Profile, region, name and access of the first context, and what AWS answers to them."""
+    """The form for the first context. It tries each chosen profile and region, and shows the result."""
 
     def __init__(self, command: Session) -> None:
         self._command = command
@@ -110,29 +116,31 @@ class AwsPanel(Panel):
         else:
             preferred = environ.get("AWS_PROFILE")
         candidates = (preferred, "default", *self._profiles)
-        first = self._profiles[next(name for name in candidates if name in self._profiles)]
+        initial_profile = self._profiles[next(name for name in candidates if name in self._profiles)]
         options = [
             Option(profile.name, printable(profile.name) or "none", profile.sign_in)
             for profile in self._profiles.values()
         ]
         self._profile: Choice | Select[str]
         if len(options) <= MOST_CHOICES:
-            self._profile = ChoiceList(options, first.name)
+            self._profile = ChoiceList(options, initial_profile.name)
         else:
-            self._profile = _select(
-                {option.value: f"{option.name}  {option.meaning}" for option in options}, first.name
+            self._profile = _dropdown(
+                {option.value: f"{option.name}  {option.meaning}" for option in options}, initial_profile.name
             )
         self._profile.id = "profile"
         self._usual_region = environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION")
         regions = (*known_regions(), self._usual_region, *(profile.region for profile in profiles))
-        self._region = _select({name: name for name in regions if name}, self._usual_region or first.region or None)
-        self._proposed = _context_name(first.name)
+        self._region = _dropdown(
+            {name: name for name in regions if name}, self._usual_region or initial_profile.region or None
+        )
+        self._proposed = _context_name(initial_profile.name)
         self._name_input = Input(self._proposed, compact=True)
         self._read_only = Check("Read-only: refuse all changes", value=True, compact=True)
         self._messages = Detail(classes="said")
 
     def compose(self) -> ComposeResult:
-        """The fields, the answer of AWS, and the button."""
+        """Lay out the fields, the result of the sign-in, and the button."""
         fields = self._profile, self._region, self._name_input, self._read_only
         for label, control in zip(("Profile", "Region", "Save as", "Access"), fields, strict=True):
             yield HorizontalGroup(Static(label, classes="label"), control, classes="field")
@@ -140,13 +148,13 @@ class AwsPanel(Panel):
         yield HorizontalGroup(Button("Save and connect", variant="primary", compact=True), classes="buttons")
 
     def on_mount(self) -> None:
-        """Ask AWS about the first choice."""
+        """Try to sign in with the preselected profile and region."""
         self._sign_in()
 
     @on(Button.Pressed)
     @on(Input.Submitted)
     def submit(self) -> None:
-        """Go on to the other questions of the setup."""
+        """Validate the region and the name, then post `SetupWanted`."""
         context = self._context_chosen
         if not context.region:
             self.screen.set_focus(self._region)
@@ -168,9 +176,9 @@ class AwsPanel(Panel):
         _show_lines(self._messages, _error_lines(error))
 
     def skip(self) -> None:
-        """Go on with this profile and region, without a context."""
-        chosen = {"profile": self._context_chosen.profile, "region": self._context_chosen.region}
-        self.post_message(Chosen(**{option: value for option, value in chosen.items() if value}))
+        """Start the UI with the chosen profile and region, without saving a context."""
+        options = {"profile": self._context_chosen.profile, "region": self._context_chosen.region}
+        self.post_message(Chosen(**{option: value for option, value in options.items() if value}))
 
     @property
     def _context_chosen(self) -> Context:
@@ -193,7 +201,10 @@ class AwsPanel(Panel):
     @on(Choice.Chosen)
     @on(Select.Changed, "#profile")
     def _profile_changed(self) -> None:
-        """Follow with the region, and with the name unless one was typed."""
+        """Adapt the region and the proposed name to the new profile, and try to sign in.
+
+        A name that the user typed stays, and so does a region from the environment.
+        """
         profile = self._profiles[str(self._profile.value)]
         if self._name_input.value == self._proposed:
             self._name_input.value = self._proposed = _context_name(profile.name)
@@ -207,6 +218,7 @@ class AwsPanel(Panel):
 
     @work(exclusive=True, description="")
     async def _sign_in(self) -> None:
+        """Sign in and list the clusters, to show whether the choice works. Profiles that may prompt are not tried."""
         context = self._context_chosen
         if self._unread or not context.region:
             _show_lines(self._messages, self._unread or [_line(Mark.UNPROVEN, "Choose the region of your clusters")])
@@ -217,13 +229,13 @@ class AwsPanel(Panel):
             )
             return
         _show_lines(self._messages, [_line(Mark.PENDING, "Signing in")])
-        await asyncio.sleep(_PAUSE)
+        await asyncio.sleep(_SIGN_IN_DELAY)
         lines: list[Spans] = []
         try:
             settings = load(Flags(profile=context.profile, region=context.region), self._command.environ)
             account = await call(lambda: self._command.connected(settings).account)
-            number = (await call(account.caller)).account
-            lines.append(_line(Mark.REPORTED, f"Signed in to account {number}"))
+            account_id = (await call(account.caller)).account
+            lines.append(_line(Mark.REPORTED, f"Signed in to account {account_id}"))
             _show_lines(self._messages, lines)
             names = [cluster.name or cluster.cluster_id for cluster in await call(account.clusters)]
             if names:
@@ -235,46 +247,50 @@ class AwsPanel(Panel):
         _show_lines(self._messages, lines)
 
 
-class _Start(NamedTuple):
-    """A way to start the lab."""
+class _LabScenario(NamedTuple):
+    """A state in which the lab can be started."""
 
     name: str
     says: str
+    """The description that is shown while this scenario is selected."""
     fault: str = ""
+    """The name of the lab fault to inject; empty for none."""
     key: str | None = None
     """The seed key that the fault is about."""
     seconds: float | None = None
-    """How long that has been missing: longer than AWS may take to copy a key."""
+    """How long the key has been missing. This must exceed the time that AWS may take to copy a key."""
 
 
 _KEPT = "kept"
 _HEALTHY = "healthy"
 _IN_LAB = ShellContext(options={"--lab": True})
 _EMPTY = "empty"
-_STARTS = {
-    _KEPT: _Start("The lab as you left it", "This machine has a lab already. Its keys and faults stay."),
-    _HEALTHY: _Start("A healthy cluster", "3 HSMs in 3 AZs with 200 keys. In the lab, L injects faults."),
-    "key": _Start(
+_SCENARIOS = {
+    _KEPT: _LabScenario("The lab as you left it", "This machine has a lab already. Its keys and faults stay."),
+    _HEALTHY: _LabScenario("A healthy cluster", "3 HSMs in 3 AZs with 200 keys. In the lab, L injects faults."),
+    "key": _LabScenario(
         "A missing key",
         "One HSM lacks a key. Find it, then follow the next steps.",
         "key-missing",
         "db-kek-000",
         20 * 60,
     ),
-    "client": _Start("A blocked client", "A client cannot reach the HSMs. Find the hop that blocks it.", "net-group"),
-    _EMPTY: _Start("No cluster: create one", "Subnets and a client host. Press + there to create a cluster."),
+    "client": _LabScenario(
+        "A blocked client", "A client cannot reach the HSMs. Find the hop that blocks it.", "net-group"
+    ),
+    _EMPTY: _LabScenario("No cluster: create one", "Subnets and a client host. Press + there to create a cluster."),
 }
 
 
 class LabPanel(Panel):
-    """What the lab is to start with, and the progress of its start."""
+    """A list of scenarios and a button that starts the lab with the selected one."""
 
     def __init__(self, command: Session) -> None:
         super().__init__("Try the lab", id="lab")
         self._connection = command.without_context
         exists = (self._connection.settings.lab_home / "context.toml").exists()
         left_out = _EMPTY if exists else _KEPT
-        options = [Option(value, start.name) for value, start in _STARTS.items() if value != left_out]
+        options = [Option(value, start.name) for value, start in _SCENARIOS.items() if value != left_out]
         preselected = _KEPT if exists else "key"
         self._scenario = ChoiceList(options, preselected)
         self._scenario.id = "scenario"
@@ -282,7 +298,7 @@ class LabPanel(Panel):
         self._button = Button("Start the lab", compact=True)
 
     def compose(self) -> ComposeResult:
-        """What the lab is, the choices, and the button."""
+        """Lay out the introduction, the scenarios, and the button."""
         yield Static("A cluster on this machine.\nEmulated: no AWS, no cost.", classes="field")
         yield Static("Start with", classes="label")
         yield self._scenario
@@ -290,13 +306,13 @@ class LabPanel(Panel):
         yield HorizontalGroup(self._button, classes="buttons")
 
     def on_mount(self) -> None:
-        """Describe the first choice."""
+        """Describe the preselected scenario."""
         self._describe()
 
     @on(Choice.Chosen)
     def _describe(self) -> None:
         if not self._button.disabled:
-            _show_lines(self._messages, [((_STARTS[self._scenario.value].says, TextRole.MUTED),)])
+            _show_lines(self._messages, [((_SCENARIOS[self._scenario.value].says, TextRole.MUTED),)])
 
     @on(Button.Pressed)
     @on(ChoiceList.Taken)
@@ -322,35 +338,41 @@ class LabPanel(Panel):
         else:
             self.post_message(Chosen(context=LAB))
 
-    def _steps(self, chosen: str) -> Iterator[str]:
-        """Runs on a thread. A lab that exists keeps its options."""
+    def _steps(self, scenario_name: str) -> Iterator[str]:
+        """Start the lab, inject the scenario's fault, and yield progress messages.
+
+        This runs on a thread. An existing lab keeps its options.
+        """
         from hsmctl.lab_client.lab import LabRunner
         from hsmctl.lab_client.scenario import Clear, Inject, Scenario
         from hsmctl.lab_client.values import DEMO, LabFault, LabOptions
 
         lab = self._connection.use(LabRunner)
-        start = _STARTS[chosen]
-        new_options = LabOptions() if chosen == _EMPTY else DEMO
+        scenario = _SCENARIOS[scenario_name]
+        new_options = LabOptions() if scenario_name == _EMPTY else DEMO
         options = lab.status().options or new_options
-        yield from lab.up(options, empty=chosen in (_EMPTY, _KEPT))
-        if chosen not in (_EMPTY, _KEPT):
+        yield from lab.up(options, empty=scenario_name in (_EMPTY, _KEPT))
+        if scenario_name not in (_EMPTY, _KEPT):
             steps: list[Clear | Inject] = [Clear(None)]
-            if start.fault:
+            if scenario.fault:
                 hsm_number = None
-                if start.key:
+                if scenario.key:
                     hsm_number = min(2, options.hsms)
-                steps.append(Inject(LabFault(name=start.fault, key=start.key, seconds=start.seconds), hsm_number, None))
-            for _ in lab.scenarios().play(Scenario(title=start.name, says="", steps=tuple(steps))):
+                steps.append(
+                    Inject(LabFault(name=scenario.fault, key=scenario.key, seconds=scenario.seconds), hsm_number, None)
+                )
+            for _ in lab.scenarios().play(Scenario(title=scenario.name, says="", steps=tuple(steps))):
                 yield "preparing the scenario"  # its own lines would give the answer away
 
 
 def key_line(keys: Mapping[str, str]) -> Content:
-    """The keys of a screen, each with what it does."""
-    pairs = (((f" {key} ", TextRole.KEY), (f"{does} ", TextRole.PLAIN)) for key, does in keys.items())
+    """Return a footer that lists keyboard keys. `keys` maps each key to its label."""
+    pairs = (((f" {key} ", TextRole.KEY), (f"{label} ", TextRole.PLAIN)) for key, label in keys.items())
     return content([[span for pair in pairs for span in pair]])
 
 
-def _select(names: Mapping[str, str], value: str | None) -> Select[str]:
+def _dropdown(names: Mapping[str, str], value: str | None) -> Select[str]:
+    """Return a drop-down list. `names` maps each value to its label; a `value` of None preselects nothing."""
     options = [
         (Text(printable(name)), option_value) for option_value, name in names.items()
     ]  # typing finds Text, but not Content

@@ -1,4 +1,9 @@
-"""The questions of `config setup` at the first start. The service runs on a thread, which waits for each answer."""
+"""The screen that asks the questions of `hsmctl config setup` at the first start of the UI.
+
+It runs the same `Setup` service as the command, on a thread, and acts as that service's dialog: the service calls `ask`
+and `tell`. Both post a message to the UI thread, and `ask` blocks on a future until the user answers. The result is a
+saved *context*, a named set of connection settings.
+"""
 
 from __future__ import annotations
 
@@ -36,20 +41,24 @@ if TYPE_CHECKING:
     from hsmctl.connection import Connection
 
 
-class _Told(Message):
+class _ResultReported(Message):
+    """Carries one result line from the service's thread to the screen."""
+
     def __init__(self, mark: Mark, text: str, fix: str) -> None:
         super().__init__()
         self.result = mark, text, fix
 
 
-class _Asked(Message):
+class _QuestionAsked(Message):
+    """Carries a question from the service's thread to the screen."""
+
     def __init__(self, question: Question) -> None:
         super().__init__()
         self.question = question
 
 
 class SetupScreen(Screen[str | HsmctlError]):
-    """Returns the name of the saved context, or the error that kept it from being saved."""
+    """The setup dialog. It is dismissed with the saved context's name, or with the error that prevented saving."""
 
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -68,7 +77,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._results: list[tuple[Mark, str, str]] = []
         self._question: Question | None = None
         self._answer: Future[str | None] = Future()
-        """None ends the service's thread."""
+        """The answer that the service waits for. None interrupts the service."""
         self._has_closed = False
         self._context_name = ""
         self._has_ended = False
@@ -78,7 +87,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._keys = Static(id="keys")
 
     def compose(self) -> ComposeResult:
-        """Lay out what was found, the open question, and the keys."""
+        """Lay out the results so far, the current question, and the footer."""
         yield Panel("Connect to AWS", self._transcript, self._typed, note="as hsmctl config setup")
         yield self._keys
 
@@ -88,7 +97,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._set_up()
 
     def on_unmount(self) -> None:
-        """Let the service end at its next question."""
+        """Release the service's thread if it waits for an answer, and interrupt it at any later question."""
         self._has_closed = True
         if not self._answer.done():
             self._answer.set_result(None)
@@ -97,7 +106,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         """Show a question and wait for its answer. This runs on the service's thread."""
         self._answer = Future()
         typed = None
-        if not self._has_closed and self.post_message(_Asked(question)):
+        if not self._has_closed and self.post_message(_QuestionAsked(question)):
             typed = self._answer.result()
         if typed is None:
             raise Interrupted("setup", "interrupted")
@@ -105,7 +114,7 @@ class SetupScreen(Screen[str | HsmctlError]):
 
     def tell(self, mark: Mark, text: str, fix: str = "") -> None:
         """Show a message. This runs on the service's thread."""
-        self.post_message(_Told(mark, text, fix))
+        self.post_message(_ResultReported(mark, text, fix))
 
     def action_submit(self) -> None:
         """Answer the question; at the end, go on to the clusters."""
@@ -124,24 +133,29 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._transcript.update()
 
     def _reply(self, typed: str) -> None:
+        """Hand the answer to the waiting service, if a question is open."""
         if self._question is not None:
             self._question = None
             self._answer.set_result(typed)
             self._draw()
 
-    @on(_Told)
-    def _add_result(self, told: _Told) -> None:
-        self._results.append(told.result)
+    @on(_ResultReported)
+    def _add_result(self, message: _ResultReported) -> None:
+        self._results.append(message.result)
         self._draw()
 
-    @on(_Asked)
-    def _show_question(self, asked: _Asked) -> None:
-        self._question = asked.question
+    @on(_QuestionAsked)
+    def _show_question(self, message: _QuestionAsked) -> None:
+        self._question = message.question
         self._typed.value = ""
         self._draw()
 
     @work(description="")
     async def _set_up(self) -> None:
+        """Run the service, and handle its failure.
+
+        If it fails before a context exists, the context is saved without signing in, unless IAM denied the request.
+        """
         try:
             await wait_for(start(self._run_service))
         except Interrupted:  # the app is closing
@@ -176,7 +190,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._context_name = connection.context.name
 
     def _connect(self, settings: Settings) -> Connection:
-        """Connect to AWS. A profile that may ask at the terminal signs in while the screen is put aside."""
+        """Connect to AWS. If the profile may prompt at the terminal, the UI is suspended during the sign-in."""
         connection = self._command.connected(settings)
         if self._wanted.prompts:
             suspension = ExitStack()
@@ -202,7 +216,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._keys.update(key_line(keys))
 
     def _lines(self, room: Size) -> list[Spans]:
-        """Return the last lines that fit, unless the user has scrolled."""
+        """Return one page of the transcript: the last, unless the user has scrolled back."""
         lines = [line for result in self._results for line in _result_lines(*result, room.width)]
         if self._question is not None:
             question_at = len(lines)

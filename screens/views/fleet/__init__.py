@@ -1,1 +1,1 @@
-"""The view of all clusters."""
+"""The fleet screen, which lists all clusters and is the first screen of the UI."""

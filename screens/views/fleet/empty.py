@@ -1,4 +1,9 @@
-"""What the fleet screen shows when there is no cluster: the reason and the next step."""
+"""The texts that the fleet screen, the list of all clusters, shows while it has no cluster to list.
+
+That is the case before AWS has answered, after AWS has failed, and in an empty region. `LastKnown` is the summary that
+the previous run of the UI saved. Each function returns lines as `Spans`, tuples of (text, style role) pairs; a verdict
+is the banner at the top of the screen.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +22,11 @@ from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 
-_LAB = ("hsmctl lab up", "create a test cluster on this machine, without AWS; then hsmctl ui --lab")
+_LAB_SUGGESTION = ("hsmctl lab up", "create a test cluster on this machine, without AWS; then hsmctl ui --lab")
 
 
 def waiting_lines(last_known: LastKnown | None, now: datetime, width: int) -> list[Spans]:
-    """Show the verdict until AWS has answered."""
+    """Return the banner that is shown until AWS has answered."""
     if last_known is None:
         return verdict_lines(Mark.PENDING, "loading", "Asking AWS for the clusters", width)
     says = f"This is the state of {age(now, last_known.at)} ago. Asking AWS for the current one."
@@ -29,12 +34,12 @@ def waiting_lines(last_known: LastKnown | None, now: datetime, width: int) -> li
 
 
 def opening_tokens_lines(width: int) -> list[Spans]:
-    """Show the verdict of the first frame where AWS is not asked."""
+    """Return the first banner of a context that has only PKCS#11 tokens and does not use AWS."""
     return verdict_lines(Mark.PENDING, "loading", "Opening the tokens", width)
 
 
 def last_known_lines(last_known: LastKnown | None) -> Sequence[Spans]:
-    """Show the clusters as they were, dimmed."""
+    """Return the clusters as the previous run saw them, dimmed."""
     if last_known is None:
         return [()]
     lines: list[Spans] = []
@@ -45,19 +50,19 @@ def last_known_lines(last_known: LastKnown | None) -> Sequence[Spans]:
 
 
 def no_cluster_lines(session: ContextSession) -> Sequence[Spans]:
-    """AWS answered, and there is no cluster."""
+    """Return the suggested next steps for a region that has no cluster."""
     steps = [
         ("+", "create a cluster"),
         (":region NAME", "look in another region"),
         (":context NAME", "look in another account"),
     ]
     if not session.lab:
-        steps.append(_LAB)
-    return ((), *_steps(steps))
+        steps.append(_LAB_SUGGESTION)
+    return ((), *_suggestion_lines(steps))
 
 
 def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spans]:
-    """AWS could not be asked: the whole error and what to do next."""
+    """Yield the error that prevented reading AWS, its hint, and the suggested next steps."""
     yield sign(Mark.UNREADABLE), (f" {error.what}: {error.why}", TextRole.PLAIN)
     yield ()
     hint = for_shell(error_hint(error), session.connection.context)
@@ -67,13 +72,13 @@ def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spa
     show_settings: str = for_shell(Command("config show", cluster=None), session.connection.context)
     steps = [("r", f"try again {when}"), (show_settings, "show the account, region and profile in use")]
     if not session.connection.context.name:
-        steps += [("hsmctl config setup", "connect to your clusters"), _LAB]
+        steps += [("hsmctl config setup", "connect to your clusters"), _LAB_SUGGESTION]
     elif session.lab and isinstance(error, Unreachable):
         steps.append(("hsmctl lab up", "start or repair the lab"))
-    yield from _steps(steps)
+    yield from _suggestion_lines(steps)
 
 
-def _steps(steps: Sequence[tuple[str, str]]) -> Iterable[Spans]:
-    """Align commands and their descriptions."""
+def _suggestion_lines(steps: Sequence[tuple[str, str]]) -> Iterable[Spans]:
+    """Return pairs of a command and its description as two aligned columns."""
     margin = max(len(command) for command, _ in steps) + 2
     return [((command.ljust(margin), TextRole.ACCENT), (says, TextRole.MUTED)) for command, says in steps]

@@ -1,4 +1,9 @@
-"""Figures of all clusters: HSMs by zone, keys, capacity, backups, certificates and open operations."""
+"""The "All clusters" pane of the fleet screen: HSMs by zone, keys, sessions, backups and more.
+
+The panels are plain text laid out in columns, not widgets. `FleetScreen` passes `FleetPanels.lines` to a pane, which
+calls it with its size. The data comes from each cluster's `ClusterStatus` and its `Facts`, the raw values that the
+status check read; each of those is `Ok`, `Failed`, or None if it was not read.
+"""
 
 from __future__ import annotations
 
@@ -34,27 +39,29 @@ _CERTIFICATE_MARKS = {
     CertificateStanding.EXPIRING: Mark.ATTENTION,
     CertificateStanding.EXPIRED: Mark.BAD,
 }
-_PANEL = 56
-"""Least width of a panel."""
-_LEAST = 3
-_MOST = 8
-"""Number of rows that each panel shows even if the pane must scroll, and at most."""
+_MIN_PANEL_WIDTH = 56
+"""The minimum width of a panel, in cells."""
+_MIN_ROWS = 3
+"""The number of rows that each panel gets even if the pane must then scroll."""
+_MAX_ROWS = 8
+"""The maximum number of rows in a panel."""
 
 
 class PanelRow(NamedTuple):
-    """A line of a panel. Rows are sorted by their symbol, then by `urgency`."""
+    """One line of a panel. Rows are sorted by mark, worst first, then by descending `urgency`."""
 
     mark: Mark
     cluster: Cluster
     says: str
+    """The text of the row."""
     part: float | None = None
-    """What the gauge shows, from 0 to 1."""
+    """The filled fraction of the row's gauge, from 0 to 1; None for a row without a gauge."""
     urgency: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class FleetPanels:
-    """Clusters, worst first, and what is known about them."""
+    """Draws the panels for `clusters`, which are sorted worst first, from the shared state in `fleet`."""
 
     clusters: Sequence[Cluster]
     fleet: FleetState
@@ -62,23 +69,27 @@ class FleetPanels:
 
     def lines(self, room: Size) -> list[Spans]:
         """Lay out the panels in as many columns as fit. A panel that is cut keeps its worst rows."""
-        across = max(1, min(3, room.width // _PANEL))
-        width = room.width // across
+        column_count = max(1, min(3, room.width // _MIN_PANEL_WIDTH))
+        width = room.width // column_count
         sources = {
-            "Keys, from CloudWatch": self._keys, "Sessions, peak of 15 min": self._sessions, "Capacity": self._capacity,
-            "Backups": self._backups, "Certificates": self._certificates, "Open operations": self._operations,
-        }  # fmt: skip
+            "Keys, from CloudWatch": self._key_rows,
+            "Sessions, peak of 15 min": self._sessions,
+            "Capacity": self._capacity_rows,
+            "Backups": self._backup_rows,
+            "Certificates": self._certificate_rows,
+            "Open operations": self._operation_rows,
+        }
         panels = [(title, self._rows(source)) for title, source in sources.items()]
-        bands = [panels[start : start + across] for start in range(0, len(panels), across)]
-        lines = self._zones()
-        wanted = [min(_MOST, max(len(rows) for _, rows in band)) for band in bands]
-        heights = share_room([_LEAST] * len(bands), wanted, room.height - len(lines) - 2 * len(bands))
+        bands = [panels[start : start + column_count] for start in range(0, len(panels), column_count)]
+        lines = self._zone_lines()
+        wanted_heights = [min(_MAX_ROWS, max(len(rows) for _, rows in band)) for band in bands]
+        heights = share_room([_MIN_ROWS] * len(bands), wanted_heights, room.height - len(lines) - 2 * len(bands))
         for band, height in zip(bands, heights, strict=True):
-            lines += [(), *in_columns([self._panel(*panel, Size(width, height)) for panel in band], width)]
+            lines += [(), *in_columns([self._panel_lines(*panel, Size(width, height)) for panel in band], width)]
         return lines
 
-    def _zones(self) -> list[Spans]:
-        """Return a symbol for each HSM."""
+    def _zone_lines(self) -> list[Spans]:
+        """Return a heading and a line for each AZ, with a health symbol for each of its HSMs."""
         count = counted(sum(len(cluster.hsms) for cluster in self.clusters), "HSM")
         head = (
             (" HSMs by zone", TextRole.HEADING),
@@ -99,6 +110,7 @@ class FleetPanels:
         ]
 
     def _rows(self, source: Callable[[ClusterStatus, Facts], Iterable[PanelRow]]) -> list[PanelRow]:
+        """Return one panel's rows for all clusters, worst first. `source` yields the rows of one cluster."""
         rows: list[PanelRow] = []
         for cluster in self.clusters:
             status = self.fleet.statuses.get(cluster.cluster_id)
@@ -106,24 +118,24 @@ class FleetPanels:
                 rows += source(status, status.facts)
             else:
                 rows.append(PanelRow(Mark.UNPROVEN, cluster, "not read yet"))
-        return sorted(rows, key=_order)
+        return sorted(rows, key=_sort_key)
 
-    def _panel(self, title: str, rows: Sequence[PanelRow], room: Size) -> list[Spans]:
-        shown = rows[: room.height]
-        if len(shown) < len(rows):
-            cut = f"   first {len(shown)} of {len(rows)}"
+    def _panel_lines(self, title: str, rows: Sequence[PanelRow], room: Size) -> list[Spans]:
+        visible_rows = rows[: room.height]
+        if len(visible_rows) < len(rows):
+            title_note = f"   first {len(visible_rows)} of {len(rows)}"
         elif rows:
-            cut = ""
+            title_note = ""
         else:
-            cut = "   none"
-        lines: list[Spans] = [((f" {title}", TextRole.HEADING), (cut, TextRole.MUTED))]
+            title_note = "   none"
+        lines: list[Spans] = [((f" {title}", TextRole.HEADING), (title_note, TextRole.MUTED))]
         if len(self.clusters) > 1:
-            names = [shortened(cluster_name(row.cluster), 16) + " " for row in shown]
+            names = [shortened(cluster_name(row.cluster), 16) + " " for row in visible_rows]
         else:
-            names = [""] * len(shown)
+            names = [""] * len(visible_rows)
         margin = max(map(len, names), default=0)
-        width = max((len(row.says) for row in shown if row.part is not None), default=0) + 1
-        for name, row in zip(names, shown, strict=True):
+        width = max((len(row.says) for row in visible_rows if row.part is not None), default=0) + 1
+        for name, row in zip(names, visible_rows, strict=True):
             bar: Iterable[tuple[str, TextRole]] = ()
             if row.part is not None:
                 bar = gauge(row.part, room.width - margin - width - 6, role(row.mark))
@@ -134,17 +146,17 @@ class FleetPanels:
                 lines.append((*lead, (capital(row.says).ljust(width), TextRole.PLAIN), *bar))
         return lines
 
-    def _keys(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        yield from _unknown(status, facts.coverage)
+    def _key_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        yield from _error_rows(status, facts.coverage)
         if isinstance(facts.coverage, Ok):
-            yield from self._by_hsm(status.cluster, key_usage(status.cluster, facts.coverage.value.evidence))
+            yield from self._usage_rows(status.cluster, key_usage(status.cluster, facts.coverage.value.evidence))
 
     def _sessions(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        yield from _unknown(status, facts.sessions)
+        yield from _error_rows(status, facts.sessions)
         if isinstance(facts.sessions, Ok):
-            yield from self._by_hsm(status.cluster, session_peaks(status.cluster, facts.sessions.value))
+            yield from self._usage_rows(status.cluster, session_peaks(status.cluster, facts.sessions.value))
 
-    def _by_hsm(self, cluster: Cluster, usages: Sequence[HsmUsage]) -> list[PanelRow]:
+    def _usage_rows(self, cluster: Cluster, usages: Sequence[HsmUsage]) -> list[PanelRow]:
         """Return a row for each HSM; with several clusters, only for the worst of each."""
         rows = []
         for usage in usages:
@@ -155,9 +167,9 @@ class FleetPanels:
                 rows.append(PanelRow(usage.severity.mark, cluster, f"{usage.hsm_id} {usage.count:>6,}", part, part))
         if len(self.clusters) == 1:
             return rows
-        return sorted(rows, key=_order)[:1]
+        return sorted(rows, key=_sort_key)[:1]
 
-    def _capacity(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
+    def _capacity_rows(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
         for finding in status.findings:
             if finding.topic is StatusTopic.CAPACITY:
                 says = finding.measurement.usage or finding.says
@@ -165,7 +177,8 @@ class FleetPanels:
                     finding.mark, status.cluster, says, finding.measurement.value, finding.measurement.value or 0
                 )
 
-    def _backups(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+    def _backup_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        """Yield the age of the newest backup. If there is only one cluster, also yield each READY backup."""
         if finding := status.on(StatusTopic.BACKUP):
             if finding.measurement.timestamp:
                 part = (self.now - finding.measurement.timestamp) / OLDEST_BACKUP
@@ -186,8 +199,8 @@ class FleetPanels:
                     Mark.REPORTED, status.cluster, f"{backup.backup_id} {age(self.now, backup.created):>6} old"
                 )
 
-    def _certificates(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        yield from _unknown(status, facts.expiries)
+    def _certificate_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        yield from _error_rows(status, facts.expiries)
         for certificate in known_certificates(facts):
             if certificate.is_in_use:
                 days = (certificate.expires - self.now).days
@@ -197,7 +210,7 @@ class FleetPanels:
         if kinds := unread_kinds(facts):
             yield PanelRow(Mark.UNPROVEN, status.cluster, f"never read: {', '.join(kinds)}")
 
-    def _operations(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
+    def _operation_rows(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
         for run in self.fleet.runs:
             if run.running and run.plan.cluster_id == status.cluster.cluster_id:
                 yield PanelRow(Mark.PENDING, status.cluster, f"{run.done}/{len(run.plan.steps)} {run.plan.title}")
@@ -206,10 +219,11 @@ class FleetPanels:
                 yield PanelRow(problem.mark, status.cluster, problem.says)
 
 
-def _order(row: PanelRow) -> tuple[int, float]:
+def _sort_key(row: PanelRow) -> tuple[int, float]:
     return rank(row.mark), -row.urgency
 
 
-def _unknown(status: ClusterStatus, outcome: Outcome[Any] | None) -> Iterator[PanelRow]:
+def _error_rows(status: ClusterStatus, outcome: Outcome[Any] | None) -> Iterator[PanelRow]:
+    """Yield a row with the error if the read failed."""
     if isinstance(outcome, Failed):
         yield PanelRow(Mark.UNREADABLE, status.cluster, f"UNKNOWN: {outcome.error}")

@@ -1,4 +1,8 @@
-"""The selected cluster as its overview shows it: HSMs by zone, clients, backups and capacity."""
+"""The preview of the selected cluster on the fleet screen: HSMs by zone, clients, backups and capacity.
+
+It reuses the panels of the cluster's overview screen. `FleetScreen` mounts `SelectedCluster.rows` and calls `show`
+whenever the cursor or the data changes.
+"""
 
 from __future__ import annotations
 
@@ -23,20 +27,20 @@ from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
 
-_ROOMY = 100
+_MIN_WIDTH_FOR_COUNTS = 100
 """Width from which the capacity is shown in counts."""
 
 
-class _ShownZones(ZoneCards):
+class _UnfocusableZones(ZoneCards):
     def allow_focus(self) -> bool:
         return False
 
 
 class SelectedCluster:
-    """Two rows of panels. They take no cursor, because the keys of this screen act on clusters."""
+    """Two rows of panels. They cannot take the focus, because the fleet screen's keys act on clusters."""
 
     def __init__(self) -> None:
-        self._zones = _ShownZones()
+        self._zones = _UnfocusableZones()
         self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients")
         self._clients.can_focus = False
         self._backups = Detail()
@@ -46,23 +50,25 @@ class SelectedCluster:
         self.hide()
 
     def hide(self) -> None:
-        """Show nothing."""
+        """Hide both rows."""
         for row in self.rows:
             row.display = False
 
     def show(self, cluster: Cluster, fleet: FleetState, now: datetime, room: Size) -> None:
-        """Show a cluster; `room` is that for the cards of its zones."""
+        """Fill the panels with a cluster. `room` is the size available to the cards of its zones."""
         for row in self.rows:
             row.display = True
         status = fleet.statuses.get(cluster.cluster_id)
-        known = fleet.known_problems(cluster)
+        known_problems = fleet.known_problems(cluster)
         self._zones.show(figures_by_zone(cluster, fleet), room)
-        clients = client_rows(status, known)
+        clients = client_rows(status, known_problems)
         self._clients.show(clients, client_columns(clients))
         if status is None and fleet.status_error:
             self._clients.set_empty_text(NOT_READ)
             self._backups.show(NOT_READ)
         else:
             self._clients.set_empty_text(no_client_lines(status))
-            self._backups.draw(lambda size: backup_lines(status, known, now, size))
-        self._capacity.draw(lambda size: capacity_lines(cluster, status, size.width, roomy=room.width >= _ROOMY))
+            self._backups.draw(lambda size: backup_lines(status, known_problems, now, size))
+        self._capacity.draw(
+            lambda size: capacity_lines(cluster, status, size.width, roomy=room.width >= _MIN_WIDTH_FOR_COUNTS)
+        )

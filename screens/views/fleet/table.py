@@ -1,4 +1,9 @@
-"""Rows and columns of the fleet screen's tables. Imported with the first answer."""
+"""The columns, sort order and banner of the fleet screen's table of clusters and PKCS#11 tokens.
+
+`FleetScreen` imports this module only when the first data arrives, to start faster. `FleetState` is the shared state of
+all clusters. A column has `text` for filtering and sorting and `draw` for the styled cell. A *verdict* is the banner's
+content: a `Mark` (a status symbol), a word and a sentence.
+"""
 
 from __future__ import annotations
 
@@ -48,10 +53,12 @@ def worst_first(clusters: Iterable[Cluster], fleet: FleetState) -> list[Cluster]
 
 def fleet_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster | ShownToken], ...]:
     """Return the columns for clusters, and for the tokens beside them."""
-    return tuple(map(_with_tokens, _cluster_columns(sessions)))
+    return tuple(map(_extend_to_tokens, _cluster_columns(sessions)))
 
 
-def _with_tokens(column: TableColumn[Cluster]) -> TableColumn[Cluster | ShownToken]:
+def _extend_to_tokens(column: TableColumn[Cluster]) -> TableColumn[Cluster | ShownToken]:
+    """Return a version of a cluster column that can also draw the row of a token."""
+
     def text(row: Cluster | ShownToken) -> str:
         if isinstance(row, ShownToken):
             return _token_cell(column.name, row)[-1][0].strip()
@@ -83,41 +90,45 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
     def now() -> datetime:
         return sessions.members[0].connection.clock.now()
 
-    def check(cluster: Cluster) -> SyncCheck:
+    def sync_check(cluster: Cluster) -> SyncCheck:
         return sessions.fleet.check(cluster).current
 
-    def mark(cluster: Cluster) -> Spans:
+    def name_cell(cluster: Cluster) -> Spans:
         return sign(cluster_mark(cluster, sessions.fleet)), (f" {cluster_name(cluster)}", TextRole.STRONG)
 
-    def why(cluster: Cluster) -> str:
+    def worst_problem_text(cluster: Cluster) -> str:
         return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
 
-    def sync(cluster: Cluster) -> Spans:
+    def sync_cell(cluster: Cluster) -> Spans:
         if not cluster.state.in_service:
             return (("–", TextRole.MUTED),)
-        own_check = check(cluster)
-        is_unchecked = not (own_check.at or own_check.running or own_check.error)
-        if is_unchecked or check_mark(own_check).tone is Tone.GOOD:
+        last_check = sync_check(cluster)
+        is_unchecked = not (last_check.at or last_check.running or last_check.error)
+        if is_unchecked or check_mark(last_check).tone is Tone.GOOD:
             for problem in problems_of(cluster, sessions.fleet):
                 if is_subject_of("sync", problem):
                     word = "unresolved" if problem.mark is Mark.BAD else problem_word(problem)
                     return sign(problem.mark), (f" {word}", TextRole.PLAIN)
-        known = sessions.fleet.known_problems(cluster)
+        known_problems = sessions.fleet.known_problems(cluster)
         if is_unchecked and sessions.fleet.is_checked(cluster):
-            return sign(sign_of(tab_subject("sync"), known)), (" no differences", TextRole.PLAIN)
-        return result_cell(own_check, known, now())
+            return sign(sign_of(tab_subject("sync"), known_problems)), (" no differences", TextRole.PLAIN)
+        return result_cell(last_check, known_problems, now())
 
     return (
-        TableColumn(heading=("CLUSTER",), text=cluster_name, draw=mark, width=10, grows=True),
+        TableColumn(heading=("CLUSTER",), text=cluster_name, draw=name_cell, width=10, grows=True),
         *_origin_columns(sessions),
         TableColumn(heading=("STATE",), text=lambda cluster: state_word(cluster.state), width=6, grows=True),
-        TableColumn(heading=("HSMS",), text=_hsms, draw=_hsms_drawn, width=5, align_right=True),
+        TableColumn(heading=("HSMS",), text=_hsm_count_text, draw=_hsm_count_cell, width=5, align_right=True),
         TableColumn(
-            heading=("SYNC",), text=lambda cluster: sync(cluster)[-1][0].strip(), draw=sync, width=14, grows=True
+            heading=("SYNC",),
+            text=lambda cluster: sync_cell(cluster)[-1][0].strip(),
+            draw=sync_cell,
+            width=14,
+            grows=True,
         ),
         TableColumn(
             heading=("AGE",),
-            text=lambda cluster: result_age(check(cluster), now()),
+            text=lambda cluster: result_age(sync_check(cluster), now()),
             role=TextRole.MUTED,
             width=6,
             align_right=True,
@@ -127,14 +138,14 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         topic_column(sessions, "KMS", StatusTopic.KMS, 3),
         topic_column(sessions, "REACH", StatusTopic.REACH, 5),
         topic_column(sessions, "BACKUP", StatusTopic.BACKUP, 7),
-        TableColumn(heading=("WHY",), text=why, width=12, grows=True, from_width=110),
+        TableColumn(heading=("WHY",), text=worst_problem_text, width=12, grows=True, from_width=110),
     )
 
 
 def fleet_verdict(fleet: FleetState, problems: Sequence[Problem], width: int) -> list[Spans]:
-    """Show the verdict on all clusters; it only says what was really checked."""
+    """Return the banner for all clusters. A healthy verdict says so if users were not checked."""
     mark, word, says = _verdict(fleet, problems)
-    if mark.tone is Tone.GOOD and not all(_users_read(cluster, fleet) for cluster in fleet.clusters or ()):
+    if mark.tone is Tone.GOOD and not all(_were_users_checked(cluster, fleet) for cluster in fleet.clusters or ()):
         says += "; users were not checked"
     return verdict_lines(mark, word, says, width)
 
@@ -153,8 +164,8 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
     if not clusters:
         return Verdict(Mark.UNPROVEN, "empty", f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}")
     if fleet.complete:
-        known = KnownProblems(problems, bool(fleet.old_statuses))
-        return verdict_of(everything, known, (NO_FINDING, "healthy", f"No problems found in {total}"))
+        known_problems = KnownProblems(problems, bool(fleet.old_statuses))
+        return verdict_of(everything, known_problems, (NO_FINDING, "healthy", f"No problems found in {total}"))
     if fleet.loading:
         return Verdict(Mark.PENDING, "checking", f"Reading metrics, keys, users and the network of {total}")
     if passed_at := fleet.oldest_pass:
@@ -164,19 +175,27 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
 
 
 def _problem_summary(problems: Sequence[Problem], total: str) -> str:
-    """Sum up the problems. What could not be read comes first, and is not counted."""
-    unread = [problem.location for problem in problems if problem.is_unread_region]
-    known = [problem for problem in problems if not problem.is_unread_region]
-    says = counted(len(known), "problem")
-    if affected := len({problem.cluster.cluster_id for problem in known if problem.cluster}):
+    """Summarize the problems in a sentence. Unreadable regions come first and are not counted.
+
+    Args:
+        total: The number of clusters in words, such as "3 clusters".
+    """
+    unread_regions = [problem.location for problem in problems if problem.is_unread_region]
+    other_problems = [problem for problem in problems if not problem.is_unread_region]
+    says = counted(len(other_problems), "problem")
+    if affected := len({problem.cluster.cluster_id for problem in other_problems if problem.cluster}):
         says += f" in {affected} of {total}"
-    if not unread:
+    if not unread_regions:
         return says
-    failure = f"Could not read AWS in {some(unread)}" if all(unread) else "Could not read AWS, so this may be outdated"
-    return f"{failure}. {says}" if known else failure
+    failure = (
+        f"Could not read AWS in {some(unread_regions)}"
+        if all(unread_regions)
+        else "Could not read AWS, so this may be outdated"
+    )
+    return f"{failure}. {says}" if other_problems else failure
 
 
-def _users_read(cluster: Cluster, fleet: FleetState) -> bool:
+def _were_users_checked(cluster: Cluster, fleet: FleetState) -> bool:
     report = fleet.check(cluster).coverage
     checked = report is not None and report.evidence.users is not None
     return checked or Topic.USERS not in fleet.statuses[cluster.cluster_id].not_asked
@@ -232,12 +251,12 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
     return TableColumn(heading=(head,), text=text, draw=draw, width=width, from_width=from_width)
 
 
-def _hsms(cluster: Cluster) -> str:
-    """Return the number of active HSMs and of all."""
+def _hsm_count_text(cluster: Cluster) -> str:
+    """Return the numbers of active HSMs and of all HSMs, such as `2/3`."""
     return f"{len(cluster.active_hsms)}/{len(cluster.hsms)}"
 
 
-def _hsms_drawn(cluster: Cluster) -> Spans:
+def _hsm_count_cell(cluster: Cluster) -> Spans:
     all_active = len(cluster.active_hsms) == len(cluster.hsms)
     count_role = TextRole.PLAIN if all_active else TextRole.WARN
-    return ((_hsms(cluster), count_role),)
+    return ((_hsm_count_text(cluster), count_role),)

@@ -1,4 +1,9 @@
-"""Draw one HSM: what is wrong with it, its health, its peers, and the clients that reach it."""
+"""Builds the text about one HSM: its problems, health metrics, peers, and the clients that reach it.
+
+The HSM screen and the HSMs tab put these lines into their panes. A line is `Spans`, a tuple of (text, style role)
+pairs. `FleetState` is the shared state of all clusters, and `HsmHistory` holds the HSM's CloudWatch series. Peers are
+the other HSMs of the same cluster.
+"""
 
 from __future__ import annotations
 
@@ -25,15 +30,20 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clock_time
 
-_NAME = 15
-_VALUE = 7
-"""Widths of the texts beside a plot of one line."""
+_NAME_WIDTH = 15
+"""The width of a metric's name to the left of its one-line plot."""
+_VALUE_WIDTH = 7
+"""The width of a metric's latest value, between the name and the plot."""
 
 
 def hsm_findings(
     cluster: Cluster, hsm_id: str, fleet: FleetState, width: int, runnable: Callable[[str], str]
 ) -> Iterator[Spans]:
-    """Show what is wrong with an HSM; `f` fixes the first problem. `runnable` gives commands their context."""
+    """Yield an HSM's problems. Only the first offers the `f` key, which runs its fix.
+
+    Args:
+        runnable: Adds the context's options to the commands in a text, so that they work in a shell.
+    """
     for index, problem in enumerate(problems_of_hsm(cluster, hsm_id, fleet)):
         says = problem.sync_finding.effect if problem.sync_finding else ""
         if index == 0 and problem.remedy.repair and problem.remedy.repair.title:
@@ -48,7 +58,7 @@ def hsm_findings(
 def hsm_description(
     cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int, runnable: Callable[[str], str]
 ) -> list[Spans]:
-    """Show what is wrong with an HSM and what to do, then AWS's description."""
+    """Return an HSM's problems and next steps, followed by its attributes from AWS."""
     return [
         *hsm_findings(cluster, hsm.hsm_id, fleet, width, runnable),
         *section("", (fact for fact in hsm_facts(hsm) if fact[0] != "ID"), width),
@@ -56,14 +66,14 @@ def hsm_description(
 
 
 def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
-    """Show a line for each measure that has no plot of its own."""
+    """Yield a line for each metric. Keys and sessions are left out if their own panels show a plot or an error."""
     yield heading("Health", f"last {age(history.until, history.since)}")
     for series in history.series:
         is_alarming = series.alarm and any(sample.value for sample in series.samples)
         has_plot = is_alarming or is_worth_plotting(series.samples)
         if series.name in ("keys", "sessions") and (has_plot or series.error):
             continue
-        name = f" {series.name.capitalize()}".ljust(_NAME), TextRole.MUTED
+        name = f" {series.name.capitalize()}".ljust(_NAME_WIDTH), TextRole.MUTED
         if series.error:
             yield name, sign(Mark.UNREADABLE), (f" {series.error}", TextRole.PLAIN)
         elif not series.samples:
@@ -71,57 +81,62 @@ def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
         elif not has_plot:
             note = "unchanged" if len({sample.value for sample in series.samples}) == 1 else "changed"
             note += f", last value at {clock_time(history.until, series.samples[-1].at)}"
-            yield name, _latest(series), (note, TextRole.MUTED)
+            yield name, _latest_value(series), (note, TextRole.MUTED)
         else:
-            bars = over_time(series.samples, history.since, history.until, max(1, width - _NAME - _VALUE))
-            yield name, _latest(series), *bar_line(bars, alarm=series.alarm)
+            bars = over_time(series.samples, history.since, history.until, max(1, width - _NAME_WIDTH - _VALUE_WIDTH))
+            yield name, _latest_value(series), *bar_line(bars, alarm=series.alarm)
     yield ()
 
 
-def _latest(series: HsmSeries) -> Span:
+def _latest_value(series: HsmSeries) -> Span:
+    """Return the newest value of a series: a number, or a word for a metric that signals an alarm."""
     last = series.samples[-1].value
     if not series.alarm:
         unit = " °C" if series.name == "temperature" else ""
-        return f"{last:,.0f}{unit}".ljust(_VALUE), TextRole.PLAIN
+        return f"{last:,.0f}{unit}".ljust(_VALUE_WIDTH), TextRole.PLAIN
     if last:
         word = "yes" if series.name == "unhealthy" else "failed"
-        return word.ljust(_VALUE), TextRole.BAD
+        return word.ljust(_VALUE_WIDTH), TextRole.BAD
     word = "no" if series.name == "unhealthy" else "passed"
-    return word.ljust(_VALUE), TextRole.PLAIN
+    return word.ljust(_VALUE_WIDTH), TextRole.PLAIN
 
 
 def peer_lines(hsms: Sequence[HsmFigures], hsm_id: str, room: Size) -> Iterator[Spans]:
-    """Show the keys and sessions of this HSM, then of the others, worst first."""
+    """Yield the key and session counts of this HSM, then of as many others as fit, worst first."""
 
-    def figures(keys: str, sessions: str, keys_role: TextRole, sessions_role: TextRole) -> Spans:
+    def count_cells(keys: str, sessions: str, keys_role: TextRole, sessions_role: TextRole) -> Spans:
         return (f"{keys:>6}", keys_role), (f"{sessions:>10}", sessions_role)
 
-    yield apart((SPACE,), figures("Keys", "Sessions", TextRole.MUTED, TextRole.MUTED), room.width)
+    yield apart((SPACE,), count_cells("Keys", "Sessions", TextRole.MUTED, TextRole.MUTED), room.width)
     ordered = sorted(hsms, key=lambda hsm: (hsm.hsm_id != hsm_id, rank(hsm.mark)))
     if len(ordered) < room.height:
-        shown = ordered
+        visible_hsms = ordered
     else:
-        shown = ordered[: max(1, room.height - 2)]
-    for hsm in shown:
+        visible_hsms = ordered[: max(1, room.height - 2)]
+    for hsm in visible_hsms:
         name_role = TextRole.STRONG if hsm.hsm_id == hsm_id else TextRole.MUTED
         name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", name_role)
         keys = count_text(hsm.keys)
         sessions = count_text(hsm.sessions)
         keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
-        yield apart(name, figures(keys, sessions, keys_role, TextRole.PLAIN), room.width)
-    if len(shown) < len(ordered):
-        yield ((f"   and {len(ordered) - len(shown)} more; 2 lists all", TextRole.MUTED),)
+        yield apart(name, count_cells(keys, sessions, keys_role, TextRole.PLAIN), room.width)
+    if len(visible_hsms) < len(ordered):
+        yield ((f"   and {len(ordered) - len(visible_hsms)} more; 2 lists all", TextRole.MUTED),)
 
 
 def count_text(number: float | None) -> str:
-    """Show a count; one that is not known is never 0."""
+    """Format a count. An unknown count is `?`, never 0."""
     if number is None:
         return "?"
     return f"{number:,.0f}"
 
 
 def client_lines(reachability: Reachability | HsmctlError | None, hsm_id: str, width: int) -> Iterator[Spans]:
-    """Show whether each client reaches the HSM, worst first."""
+    """Yield whether the network configuration lets each client reach the HSM, worst first.
+
+    Args:
+        reachability: The result of the network analysis, its error, or None while it is running.
+    """
     yield heading("Clients", "by configuration; :probe tests")
     if reachability is None:
         yield from note_lines(sign(Mark.PENDING), "Reading the network")

@@ -1,4 +1,9 @@
-"""One HSM: what is wrong, plots over time, its audit log as it grows, its network and its clients."""
+"""The screen of one HSM: its problems, metric plots, live audit log, network and clients.
+
+Problems come from `self.fleet`, the state that all screens share. The screen itself reads three things in separate
+background workers: CloudWatch metrics, the network paths from clients, and the audit log in CloudWatch Logs. It polls
+the log every few seconds and accumulates the entries in an `AuditTail`.
+"""
 
 from __future__ import annotations
 
@@ -59,20 +64,22 @@ _MOST_ENTRIES = 5_000
 
 
 class AuditTail(NamedTuple):
-    """The entries read so far."""
+    """The part of an HSM's audit log that has been read so far."""
 
     entries: Sequence[AuditEntry] = ()
     events: Sequence[TimelineEvent] = ()
     """The entries and the gaps between them, newest first."""
     until: datetime | None = None
+    """The time of the last read; None before the first."""
     gap: str = ""
-    """Why entries may be missing."""
+    """Why entries may be missing; empty if the log is complete."""
 
     def continued(self, connection: Connection, cluster: Cluster, hsm_id: str, since: datetime) -> AuditTail:
-        """Add the new entries, on a thread.
+        """Read the log from where the last read ended, and return a tail with the new entries added.
 
-        Raises:
-            HsmctlError: CloudWatch Logs cannot be read.
+        This blocks, so it is called on a thread. `since` is the start of the period that the screen shows.
+
+        Raises HsmctlError if CloudWatch Logs cannot be read.
         """
         now = connection.clock.now()
         request = LogRequest(
@@ -86,11 +93,13 @@ class AuditTail(NamedTuple):
         log = connection.use(AuditLogs).read(request, [hsm_id])[hsm_id]
         if log.error:
             raise log.error
-        earlier = self.entries
+        earlier_entries = self.entries
         if log.filtered_before:  # otherwise an application's entries would soon push out all others
-            kept = (entry for entry in earlier if entry.opcode not in ROUTINE or entry.code != SUCCESS)
-            earlier = [replace(entry, follows_unread=True) for entry in kept]
-        distinct_entries = sorted(dict.fromkeys((*earlier, *log.entries)), key=lambda entry: entry.at)
+            notable_entries = (
+                entry for entry in earlier_entries if entry.opcode not in ROUTINE or entry.code != SUCCESS
+            )
+            earlier_entries = [replace(entry, follows_unread=True) for entry in notable_entries]
+        distinct_entries = sorted(dict.fromkeys((*earlier_entries, *log.entries)), key=lambda entry: entry.at)
         entries = distinct_entries[-_MOST_ENTRIES:]
         unlabelled = list(of_stream(hsm_id, entries, now, has_other_hsms=len(cluster.active_hsms) > 1))
         events = with_labels(unlabelled, connection.use(KeyLabels).recall(cluster.cluster_id))
@@ -103,11 +112,12 @@ class AuditTail(NamedTuple):
 
 
 LONGEST = timedelta(days=15)
-"""CloudWatch keeps values of one minute for this time."""
+"""The longest period that can be shown: CloudWatch keeps one-minute values for this time."""
 TAIL_SECONDS = 5.0
+"""The interval at which the audit log is polled."""
 _HSM_COMMANDS = (CHECK, SINCE, SESSIONS, REMOVE, REPLACE)
-_READING: tuple[Spans, ...] = ((sign(Mark.PENDING), (" Reading the audit log", TextRole.MUTED)),)
-_NONE: tuple[Spans, ...] = (
+_LOADING_LINES: tuple[Spans, ...] = ((sign(Mark.PENDING), (" Reading the audit log", TextRole.MUTED)),)
+_NO_ENTRY_LINES: tuple[Spans, ...] = (
     (("No audit log entry in this period. e shows logins, :since 24h goes further back.", TextRole.MUTED),),
 )
 _COLUMNS = tuple(column for column in EVENT_COLUMNS if column.name in ("TIME", "WHAT", "WHO"))
@@ -129,7 +139,7 @@ class HsmScreen(ClusterBaseScreen):
         self._plots = {name: MeasurePanel(name.capitalize(), id=name) for name in ("keys", "sessions")}
         self._peers = Detail()
         self._figures: Sequence[HsmFigures] = ()
-        self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_READING)
+        self.entries: Table[TimelineRow] = Table(_COLUMNS, lambda row: row.identity, id="audit", empty=_LOADING_LINES)
         self.entries.shows_newest = True
         super().__init__(session, cluster, self.entries)
 
@@ -145,12 +155,12 @@ class HsmScreen(ClusterBaseScreen):
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """Return the cluster and the HSM."""
+        """Return the header's breadcrumbs: the cluster and the HSM."""
         return (super().crumbs[0], (self._hsm_id, HSM))
 
     @property
     def location(self) -> Location:
-        """Return what leads back to this HSM."""
+        """Return the location with which the navigation history can reopen this HSM."""
         return Location(self.noun, self.cluster, self._hsm_id)
 
     @property
@@ -165,7 +175,7 @@ class HsmScreen(ClusterBaseScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         commands = (CHECK, REPLACE, REMOVE, SESSIONS, SINCE)
         if self.problem:
             return FIX, *commands
@@ -194,7 +204,7 @@ class HsmScreen(ClusterBaseScreen):
         self.detail.draw(self._detail)
 
     def reload(self) -> None:
-        """Read metrics, network and audit log, each by itself."""
+        """Read the metrics, the network paths and the audit log, each in its own worker."""
         self._read_history()
         self._read_paths()
         self._read_log()
@@ -227,7 +237,7 @@ class HsmScreen(ClusterBaseScreen):
         self._fill()
 
     def action_since(self, wanted: str = "") -> None:
-        """Set the period of the plots and the audit log."""
+        """Set the period of the plots and the audit log. `wanted` is a time such as `24h`; empty means one hour."""
         now = self.session.connection.clock.now()
         try:
             span = now - parse_time(wanted or "1h", now)
@@ -278,7 +288,7 @@ class HsmScreen(ClusterBaseScreen):
         if self._tail.gap:  # entries may be missing, so do not say that there is none
             self.entries.set_empty_text(((),))
         else:
-            self.entries.set_empty_text(_NONE)
+            self.entries.set_empty_text(_NO_ENTRY_LINES)
         self.entries.show([TimelineRow(fold=EventGroup((event,))) for event in events])
         self.verdict.update()
 

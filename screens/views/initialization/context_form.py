@@ -1,4 +1,8 @@
-"""Ask for what the context lacks for a new cluster, and go on in the context that has it."""
+"""Asks for the settings that a context still lacks before a cluster can be created in it.
+
+A context is a named set of connection settings in the configuration file. The wizard for a new cluster calls
+`ask_for_context`. The form saves the answers, and `ContextCompleted` tells the app to switch to the updated context.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class ContextCompleted(Message):
-    """The context of this connection has what a new cluster needs."""
+    """Posted with a connection to the updated context, which now has all that a new cluster needs."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__()
@@ -27,7 +31,7 @@ class ContextCompleted(Message):
 
 
 def ask_for_context(screen: DataScreen, other_contexts: OtherContexts) -> None:
-    """Open the form; after it, the wizard for a new cluster begins again."""
+    """Open the form for the missing settings. Once they are saved, the app restarts the wizard."""
     app = screen.hsmctl_app
     command = other_contexts.command
     settings = screen.session.connection.settings
@@ -36,14 +40,14 @@ def ask_for_context(screen: DataScreen, other_contexts: OtherContexts) -> None:
     path = config_path(command.environ)
     connections: list[Connection] = []
 
-    def complete(values: FieldValues) -> FormAnswer:
+    def save_and_connect(values: FieldValues) -> FormAnswer:
         connections.append(command.connected(replace(settings, context=completed(context, values, path))))
         return FormAnswer()
 
-    def go_on(answer: object) -> None:
+    def announce_context(answer: object) -> None:
         if isinstance(answer, FormAnswer):
             app.post_message(ContextCompleted(connections[-1]))
 
     form = completion_form(context)
     note = f"The configuration is {path}. It holds no passwords."
-    app.push_screen(FormWindow(form, {}, complete, note=note), go_on)
+    app.push_screen(FormWindow(form, {}, save_and_connect, note=note), announce_context)

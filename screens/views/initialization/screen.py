@@ -1,6 +1,9 @@
-"""The wizard for a new cluster: the steps of `cluster up` on the left, the selected one on the right.
+"""The wizard for a new cluster: the steps of `hsmctl cluster up` on the left, the selected one on the right.
 
-It also finishes a cluster that exists, all at once or one step at a time.
+It also finishes an existing cluster, all at once or one step at a time. Each step of the wizard is a `Stage`, and
+`ClusterProgress` says which stages are done, from AWS and the journal. An *operation* is a plan recorded in the
+journal, possibly by another process; a *run* (`RunningChange`) is a change that this UI executes. The wizard changes
+nothing itself: it opens the forms of the commands.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ PROCEED = UiCommand(
     name="proceed", label="continue", help="plan all steps that are left, or resume them", key="ctrl+j", changes=True
 )
 BEGIN = NEW._replace(name="begin", help="begin another cluster", of_app=False)
-_SINGLE = (
+_SINGLE_STEP_COMMANDS = (
     form_command("first_hsm", "create the first HSM", "hsm", "add"),
     form_command("csr", "save the CSR and certificates of the HSM", "cluster", "init", "csr", label="save CSR"),
     form_command(
@@ -85,13 +88,13 @@ _SINGLE = (
 
 
 class InitializationScreen(BaseScreen):
-    """The way of one cluster from nothing to usable."""
+    """Shows how far one cluster is from being usable, and offers the next step."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, PROCEED, BEGIN, UP, *_SINGLE)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, PROCEED, BEGIN, UP, *_SINGLE_STEP_COMMANDS)
     reload_seconds = 30.0
 
     def __init__(self, session: ContextSession, cluster: Cluster | None) -> None:
-        """Prepare the screen; without a cluster, for the last unfinished one, or for one that is still to come."""
+        """Prepare the wizard for `cluster`. With None, it shows the last unfinished cluster or starts a new one."""
         self._given_cluster = cluster
         self._last_progress: ClusterProgress | None = None
         self._error: HsmctlError | None = None
@@ -122,7 +125,7 @@ class InitializationScreen(BaseScreen):
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """Return the cluster's name, once it has one."""
+        """Return the header's breadcrumbs, with the cluster's name once it has one."""
         if self._given_cluster:
             return (cluster_name(self._given_cluster), OVERVIEW), *super().crumbs
         operation = self._progress.operation
@@ -137,17 +140,17 @@ class InitializationScreen(BaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """Return the fingerprint to compare now."""
+        """Return the text to copy: the fingerprint of the signed certificate or the CSR, else the cluster id."""
         stored = self._progress.initialization
         return stored.signed_sha256 or stored.csr_sha256 or stored.cluster_id or None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         if self._under_way:
             return OPERATION, DESCRIBE, BACK
         if self._progress.current:
-            return (PROCEED._replace(label=_proceeding(self._progress)), DESCRIBE, BACK)
+            return (PROCEED._replace(label=_proceed_label(self._progress)), DESCRIBE, BACK)
         return (OVERVIEW, KEY, BEGIN, DESCRIBE)
 
     def body(self) -> ComposeResult:
@@ -173,12 +176,15 @@ class InitializationScreen(BaseScreen):
         self._open_if_finished()
 
     def come_back(self) -> None:
-        """Stay on the steps of a cluster that was finished meanwhile."""
+        """Note which runs ended while another screen was open, so that they do not trigger the jump to the overview."""
         self._ended_before = [run for run in self.session.fleet.runs if not run.running]
         super().come_back()
 
     def _open_if_finished(self) -> None:
-        """Open the cluster that was finished on this screen, once nothing that is known of it dates from before."""
+        """Go to the cluster's overview if a run that was watched here has completed the cluster.
+
+        This waits until the cluster and its status have been read again after the run, and the user is not typing.
+        """
         run = self._run
         fleet = self.session.fleet
         if run is None or run.ended is None or run.error or run in self._ended_before or self.cluster is None:
@@ -189,7 +195,7 @@ class InitializationScreen(BaseScreen):
             self.hsmctl_app.go(OVERVIEW.name, self.cluster)
 
     def reload(self) -> None:
-        """Read the progress again; a reading that is under way ends first."""
+        """Read the progress again. A read that is already running finishes first and then repeats."""
         self._stale = True
         readers = (worker for worker in self.workers if worker.node is self and worker.group == "progress")
         if all(reader.is_finished for reader in readers):
@@ -214,7 +220,7 @@ class InitializationScreen(BaseScreen):
         return values
 
     async def action_begin(self) -> None:
-        """Open the form for a new cluster, unless an unfinished one is shown for the first time."""
+        """Open the form for a new cluster. If an unfinished one is shown, the first key press only warns."""
         operation = self._progress.operation
         unfinished = self._progress.open_operation
         if self._given_cluster:
@@ -254,14 +260,14 @@ class InitializationScreen(BaseScreen):
             await self._open_up_form()
 
     async def action_fix(self) -> None:
-        """Go on with an unfinished cluster."""
+        """Continue an unfinished cluster; on a finished one, run the usual fix."""
         if self._progress.current:
             await self.action_run(PROCEED.name)
         else:
             await super().action_fix()
 
     def action_open(self) -> None:
-        """Do the current step alone if it can be, else all that is left. After the last one, open the cluster."""
+        """Run the current step alone if possible, else all remaining steps. If all are done, open the cluster."""
         progress = self._progress
         stage = self.steps.current
         if self._last_progress is None or self._under_way or (self._single_step and stage is not progress.current):
@@ -282,6 +288,10 @@ class InitializationScreen(BaseScreen):
 
     @work(group="progress", description="")
     async def _read(self) -> None:
+        """Read the progress until no reload is pending.
+
+        The cursor follows the current step unless the user moved it away.
+        """
         while self._stale:
             self._stale = False
             previous_stage = self._last_progress.current if self._last_progress else Stage.PREPARE
@@ -290,8 +300,8 @@ class InitializationScreen(BaseScreen):
             try:
                 progress = await call(partial(read_progress, self.session.connection, name, local_operation_ids))
                 self._error = None
-                aside = progress.operation is not None and progress.operation.operation_id == self._put_aside
-                if aside:
+                is_hidden = progress.operation is not None and progress.operation.operation_id == self._put_aside
+                if is_hidden:
                     self._last_progress = ClusterProgress(at=progress.at)
                 else:
                     self._last_progress = progress
@@ -331,7 +341,7 @@ class InitializationScreen(BaseScreen):
 
     @property
     def _single_step(self) -> str:
-        """Return the command for the next step alone; empty where only the whole plan leads on."""
+        """Return the name of the command that runs only the next step; empty if only the whole plan can continue."""
         progress = self._progress
         if progress.open_operation or progress.interrupted or progress.status is None:
             return ""
@@ -370,6 +380,7 @@ class InitializationScreen(BaseScreen):
         self.update_header()
 
     def _verdict(self) -> tuple[Mark, str, str]:
+        """Return the banner's mark, word and sentence."""
         progress = self._progress
         run = self._run
         status = progress.status
@@ -427,6 +438,7 @@ class InitializationScreen(BaseScreen):
         return sign(mark)
 
     def _in_list(self, stage: Stage) -> Sequence[Spans]:
+        """Return a step's three lines in the list: its title, its summary, and the connector to the next step."""
         progress = self._progress
         role = TextRole.STRONG if stage is progress.current else TextRole.PLAIN
         stroke = " │" if stage is not progress.stages[-1] else "  "
@@ -461,7 +473,7 @@ class InitializationScreen(BaseScreen):
         return lines
 
     def _next_key_lines(self, stage: Stage) -> list[Spans]:
-        """Show the commands of the step alone, and the keys that lead on."""
+        """Return the lines below the details: the commands that run only this step, and the keys that continue."""
         progress = self._progress
         names = "  ".join(f":{name}" for name in TEXTS[stage].commands)
         alone: Spans = ((" This step alone  ", TextRole.MUTED), (names, TextRole.ACCENT))
@@ -474,14 +486,14 @@ class InitializationScreen(BaseScreen):
             if stage is progress.current:
                 keys += keycap("enter", f":{single}")
         else:
-            keys = keycap("enter", _proceeding(progress))
+            keys = keycap("enter", _proceed_label(progress))
         if names and stage not in progress.passed and not progress.open_operation:
             return [alone, (SPACE, *keys)]
         return [(), (SPACE, *keys)]
 
 
-def _proceeding(progress: ClusterProgress) -> str:
-    """Name the way on, with the same word in the panel and in the key line."""
+def _proceed_label(progress: ClusterProgress) -> str:
+    """Return the label of the command that continues, for both the panel and the footer."""
     if progress.open_operation or progress.interrupted:
         return "Resume"
     if progress.cluster:

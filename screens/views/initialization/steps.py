@@ -1,4 +1,9 @@
-"""What the steps of a new cluster say: in the list, and in full."""
+"""The texts of the wizard for a new cluster: a summary and a detailed view of each step.
+
+A step of the wizard is a `Stage`, and may cover several steps of the plan of `hsmctl cluster up`. `ClusterProgress`
+holds the cluster, the stages that are done, the journal's records and the stored certificates. `InitializationScreen`
+calls these functions and shows the result; a line is `Spans`, a tuple of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -24,17 +29,21 @@ from hsmctl.initialization.initialization import SIGNED
 from hsmctl.state.rules.initialization import ANCHOR
 
 TO_DO: Span = ("○", TextRole.MUTED)
-_LABEL = 12
-_IN_BACKUP = (Stage.VERIFY, Stage.SIGN, Stage.INITIALIZE, Stage.ACTIVATE, Stage.USERS)
+"""The symbol of a step that is not done yet."""
+_LABEL_WIDTH = 12
+_STAGES_FROM_BACKUP = (Stage.VERIFY, Stage.SIGN, Stage.INITIALIZE, Stage.ACTIVATE, Stage.USERS)
+"""The steps whose result a restored cluster inherits from its backup."""
 
 
 class StepText(NamedTuple):
-    """The words of one step."""
+    """The fixed texts of one step."""
 
     brief: str
+    """A few words for the list, shown until the step has a result."""
     does: str
+    """The explanation in the step's details."""
     commands: tuple[str, ...] = ()
-    """The UI's commands that do it alone."""
+    """The names of the UI commands that run only this step."""
 
 
 TEXTS: Mapping[Stage, StepText] = {
@@ -91,12 +100,12 @@ TEXTS: Mapping[Stage, StepText] = {
         ("add",),
     ),
 }
-_IN_A_RESTORE = {
+_RESTORE_EXPLANATIONS = {
     Stage.CLUSTER: "Create the cluster from the backup. It keeps the CA and the mode of the original.",
     Stage.FIRST_HSM: "Create an HSM. It gets the users and keys of the backup.",
     Stage.CLIENT: "Write the HSM's address and the CA's certificate to the client host.",
 }
-"""What steps do instead if the cluster comes from a backup."""
+"""The explanations that replace `StepText.does` if the cluster is restored from a backup."""
 
 
 def summary(stage: Stage, progress: ClusterProgress) -> str:
@@ -104,7 +113,7 @@ def summary(stage: Stage, progress: ClusterProgress) -> str:
     cluster = progress.cluster
     stored = progress.initialization
     mark = progress.passed.get(stage)
-    if cluster and cluster.source_backup_id and stage in _IN_BACKUP:
+    if cluster and cluster.source_backup_id and stage in _STAGES_FROM_BACKUP:
         return "from the backup"
     if cluster is None or mark is None:
         return TEXTS[stage].brief
@@ -147,14 +156,14 @@ def summary(stage: Stage, progress: ClusterProgress) -> str:
 
 
 def step_lines(stage: Stage, progress: ClusterProgress, context: Context, width: int) -> Iterator[Spans]:
-    """Show what a step does, what was found, and its part of the plan."""
-    does = TEXTS[stage].does
+    """Yield a step's details: its explanation, its results so far, and its part of the plan."""
+    explanation = TEXTS[stage].does
     if progress.is_restore:
-        does = _IN_A_RESTORE.get(stage, does)
-    yield from wrap_spans((SPACE, (does, TextRole.PLAIN)), width)
-    for title, lines in (*_sections(stage, progress, context, width), ("Plan", _plan(stage, progress, width))):
-        if shown := list(lines):
-            yield from ((), heading(title), *shown)
+        explanation = _RESTORE_EXPLANATIONS.get(stage, explanation)
+    yield from wrap_spans((SPACE, (explanation, TextRole.PLAIN)), width)
+    for title, lines in (*_sections(stage, progress, context, width), ("Plan", _plan_lines(stage, progress, width))):
+        if section_lines := list(lines):
+            yield from ((), heading(title), *section_lines)
 
 
 def count_line(done: int, total: int, time_left: timedelta | None, width: int) -> Spans:
@@ -170,7 +179,7 @@ def count_line(done: int, total: int, time_left: timedelta | None, width: int) -
 
 
 def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
-    """Warn until the activation, and name who can reach the HSM."""
+    """Return the warning that an HSM can be taken over before activation, with the sources that can reach it."""
     sources = progress.sources
     if sources is None:
         return []
@@ -186,16 +195,17 @@ def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
 def _sections(
     stage: Stage, progress: ClusterProgress, context: Context, width: int
 ) -> Iterator[tuple[str, Iterator[Spans]]]:
+    """Yield the title and the lines of each section that shows a step's results."""
     cluster = progress.cluster
     stored = progress.initialization
     if cluster is None:
         if stage is Stage.PREPARE:
             yield f"Context {context.name}".strip(), _context_lines(context, width)
     elif stage is Stage.PREPARE:
-        yield "Network", _facts({"VPC": cluster.vpc_id, **cluster.subnets}, width)
+        yield "Network", _fact_lines({"VPC": cluster.vpc_id, **cluster.subnets}, width)
     elif stage is Stage.CLUSTER:
         facts = {"ID": cluster.cluster_id, "HSM type": cluster.hsm_type, "Mode": cluster.mode}
-        yield "Cluster", _facts({**facts, "Group": cluster.security_group}, width)
+        yield "Cluster", _fact_lines({**facts, "Group": cluster.security_group}, width)
     elif stage in (Stage.FIRST_HSM, Stage.MORE_HSMS):
         rows = (
             f"{hsm.hsm_id}  {hsm.zone}  {hsm.address or hsm.address6 or ''}  {hsm.state.upper()}"
@@ -203,8 +213,8 @@ def _sections(
         )
         yield "HSMs", (((f" {row}", TextRole.PLAIN),) for row in rows)
     elif stage is Stage.VERIFY:
-        yield "CSR", _fingerprint(stored.csr_sha256)
-        yield "Checks", _statements(progress, width)
+        yield "CSR", _fingerprint_lines(stored.csr_sha256)
+        yield "Checks", _hardware_check_lines(progress, width)
     elif stage in (Stage.SIGN, Stage.CLIENT, Stage.INITIALIZE):
         for title, file in (("Your CA (trust anchor)", ANCHOR), ("Cluster certificate", SIGNED)):
             if certificate := progress.certificates.get(file):
@@ -214,12 +224,18 @@ def _sections(
                     compare = "Compare this fingerprint with a second person."
                 yield (
                     title,
-                    iter((*_facts(facts, width), *_fingerprint(certificate.sha256), *_facts({"": compare}, width))),
+                    iter(
+                        (
+                            *_fact_lines(facts, width),
+                            *_fingerprint_lines(certificate.sha256),
+                            *_fact_lines({"": compare}, width),
+                        )
+                    ),
                 )
 
 
 def _context_lines(context: Context, width: int) -> Iterator[Spans]:
-    """Show what the context supplies, what is asked for before the form, and what the form asks for."""
+    """Yield a checklist of the settings for a new cluster: the context's value, or when it will be asked for."""
     lab = context.conveniences.own_secrets
     user = ", ".join(
         dict.fromkeys(variant.user for variant in every_variant(context) if variant.user and variant.password)
@@ -246,27 +262,28 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
 
 
 def _check_lines(mark: Span, name: str, value: str, width: int) -> Iterator[Spans]:
-    return wrap_spans((SPACE, mark, (f" {name:<{_LABEL + 1}}", TextRole.MUTED), (value, TextRole.PLAIN)), width)
+    return wrap_spans((SPACE, mark, (f" {name:<{_LABEL_WIDTH + 1}}", TextRole.MUTED), (value, TextRole.PLAIN)), width)
 
 
-def _statements(progress: ClusterProgress, width: int) -> Iterator[Spans]:
+def _hardware_check_lines(progress: ClusterProgress, width: int) -> Iterator[Spans]:
     for statement in progress.initialization.statements:
         yield from note_lines(sign(statement.mark), statement.says, width)
-        yield from _fingerprint(statement.sha256)
+        yield from _fingerprint_lines(statement.sha256)
     if reason := progress.initialization.unverified:
         yield from note_lines(sign(Mark.ATTENTION), f"UNVERIFIED: {reason}", width)
 
 
-def _plan(stage: Stage, progress: ClusterProgress, width: int) -> Iterator[Spans]:
-    of_stage = progress.records.get(stage, ())
-    for row in plan_rows([record.step for record in of_stage]):
+def _plan_lines(stage: Stage, progress: ClusterProgress, width: int) -> Iterator[Spans]:
+    """Yield the plan steps that belong to a stage, each with its state in the journal."""
+    stage_records = progress.records.get(stage, ())
+    for row in plan_rows([record.step for record in stage_records]):
         step = row.step
-        records = [of_stage[number - 1] for number in row.step_numbers]
+        records = [stage_records[number - 1] for number in row.step_numbers]
         state = row_state([record.state for record in records])
         done = state is StepState.DONE
-        usual = ""
+        duration_note = ""
         if step.usual and not done:
-            usual = f" (usually {lasting(step.usual)})"
+            duration_note = f" (usually {lasting(step.usual)})"
         irreversible = "; cannot be undone" if step.effect is Effect.DESTROY and not done else ""
         if done:
             mark = sign(Mark.REPORTED)
@@ -276,23 +293,23 @@ def _plan(stage: Stage, progress: ClusterProgress, width: int) -> Iterator[Spans
             mark = sign(Mark.PENDING)
         else:
             mark = TO_DO
-        yield from note_lines(mark, f"{capital(step.says)}{usual}{irreversible}", width)
+        yield from note_lines(mark, f"{capital(step.says)}{duration_note}{irreversible}", width)
 
 
-def _facts(facts: Mapping[str, str], width: int) -> Iterator[Spans]:
+def _fact_lines(facts: Mapping[str, str], width: int) -> Iterator[Spans]:
     for name, value in facts.items():
         if value:
             role = TextRole.PLAIN if name else TextRole.MUTED
-            yield from wrap_spans(((f" {name:<{_LABEL - 1}} ", TextRole.MUTED), (value, role)), width)
+            yield from wrap_spans(((f" {name:<{_LABEL_WIDTH - 1}} ", TextRole.MUTED), (value, role)), width)
 
 
-def _fingerprint(digest: str) -> Iterator[Spans]:
+def _fingerprint_lines(digest: str) -> Iterator[Spans]:
     """Show a fingerprint in groups of four characters, to read it to a second person."""
     digits = digest.replace(":", "").upper()
     for start in range(0, len(digits), 32):
         groups = (digits[index : index + 4] for index in range(start, start + 32, 4))
         label = "" if start else "SHA-256"
-        yield (f" {label:<{_LABEL}}", TextRole.MUTED), (" ".join(groups), TextRole.STRONG)
+        yield (f" {label:<{_LABEL_WIDTH}}", TextRole.MUTED), (" ".join(groups), TextRole.STRONG)
 
 
 def _passwords_text(context: Context) -> str:

@@ -1,4 +1,8 @@
-"""Ask for a waiver of the findings on a key."""
+"""The form with which the operator accepts a key's lint findings, such as "is extractable".
+
+Accepting creates *waivers*: entries in the configuration file, with a reason and an expiry date, that suppress those
+findings. The Keys tab opens the form for the selected key.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +19,19 @@ from hsmctl.token.rules.replica import Replica
 
 
 def ask_to_accept(screen: DataScreen, row: KeyRow, replica: Replica, accepted: Callable[[], object]) -> None:
-    """Open the form for a key that `replica` has listed. `accepted` is called once the waivers apply."""
+    """Open the form that waives the findings of a key, and save the waivers.
+
+    Args:
+        replica: The HSM or token that listed the key. The waivers apply to its cluster, or to the token.
+        accepted: Called once the waivers are in effect.
+    """
     connection = screen.session.connection
     path = screen.hsmctl_app.config_file
     today = connection.clock.now().date()
-    place = replica.cluster_id or replica.name
+    cluster_or_token = replica.cluster_id or replica.name
 
     def accept(values: FieldValues) -> FormAnswer:
-        waivers = typed_waivers(row, place, values, today)
+        waivers = typed_waivers(row, cluster_or_token, values, today)
         says = f"Accepted until {waivers[0].until}, and saved in {path}"
         if not add_waivers(connection, path, waivers):
             says = "Accepted until you quit: this context is not in the configuration file"
@@ -33,5 +42,5 @@ def ask_to_accept(screen: DataScreen, row: KeyRow, replica: Replica, accepted: C
             screen.notify(answer.lines[0], markup=False)
             accepted()
 
-    form = waiver_form(row, cluster_name(screen.cluster) if screen.cluster else place, today)
+    form = waiver_form(row, cluster_name(screen.cluster) if screen.cluster else cluster_or_token, today)
     screen.app.push_screen(FormWindow(form, {}, accept, note="It becomes a waiver in the configuration."), show_result)

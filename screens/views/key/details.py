@@ -1,4 +1,9 @@
-"""The details of a key or key pair: what is wrong and its fix, then its facts in sections."""
+"""Builds the detail pane of the Keys tab: a key's problems and their fixes, then its attributes.
+
+A `KeyGroupRow` is a single key or a key pair; its `halves` are the PKCS#11 objects in it. A *violation* is a broken
+rule of `hsmctl key lint` (KY-01 and so on). A *report* is what `cloudhsm-cli` says about a key, such as its owner and
+quorum. *Material* is a digest that identifies a key's value without revealing it.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +29,7 @@ MATERIALS = {
     MaterialKind.MODULUS: "Modulus SHA-256",
     MaterialKind.CHECK_VALUE: "Check value (24 bits)",
 }
+"""The heading for each kind of key digest."""
 _KINDS = {"pair": "Key pair", "secret": "Secret key", "private": "Private key", "public": "Public key"}
 _FIXES = {
     "KY-01": ("Make it non-extractable", "set {key} extractable=false"),
@@ -36,10 +42,11 @@ _FIXES = {
     "KY-08": ("Rename it", "rename {key}"),
     "KY-09": ("Stop sharing it", "unshare {key}"),
 }
+"""For each lint rule, the title of its fix and the UI command that applies it."""
 
 
 def lint_fix(violation: Violation) -> tuple[str, str]:
-    """Return the title and the `:` line of a finding's fix; empty if the UI has none."""
+    """Return the title of a violation's fix and the UI command that applies it; both are empty if there is none."""
     rule = violation.rule.rule_id
     if rule not in _FIXES or (rule == "KY-09" and not violation.is_overshared):
         return "", ""
@@ -49,9 +56,12 @@ def lint_fix(violation: Violation) -> tuple[str, str]:
 
 
 def key_lines(row: KeyRow, width: int, runnable: Callable[[str], str], *, checked: str, no_report: str) -> list[Spans]:
-    """Show a row in full. `runnable` gives the commands in a text their context.
+    """Return the detail pane's lines for a key or key pair.
 
-    `checked` is the age of the check; `no_report` says why owners are not known.
+    Args:
+        runnable: Adds the context's options to the commands in a text, so that they work in a shell.
+        checked: The age of the sync check, in words.
+        no_report: The reason to show if the key's owners are not known.
     """
     key = row.key
     report = row.reports[0]
@@ -79,13 +89,13 @@ def key_lines(row: KeyRow, width: int, runnable: Callable[[str], str], *, checke
         for waived in row.accepted:
             lines += muted_lines(f"{capital(waived.says)}: {waived.waiver.terms}", width)
         lines.append(())
-    lines += section(_KINDS.get(row.kind, capital(row.kind)), _facts(row), width)
+    lines += section(_KINDS.get(row.kind, capital(row.kind)), _general_facts(row), width)
     if report:
-        lines += section("Access", _access(report), width)
+        lines += section("Access", _access_facts(report), width)
     elif no_report:
         lines += [heading("Access"), *muted_lines(runnable(no_report), width), ()]
     if key.identity.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE):
-        lines += section("Protection", _protection(key), width)
+        lines += section("Protection", _protection_facts(key), width)
     if sync.says and not sync.differs:
         lines += [
             heading("Sync"),
@@ -102,7 +112,7 @@ def key_lines(row: KeyRow, width: int, runnable: Callable[[str], str], *, checke
     return lines
 
 
-def _facts(row: KeyRow) -> Iterator[Fact]:
+def _general_facts(row: KeyRow) -> Iterator[Fact]:
     key = row.key
     public = row.group.public
     yield "Type", key.algorithm
@@ -124,7 +134,7 @@ def _facts(row: KeyRow) -> Iterator[Fact]:
     yield "Paired by", row.group.joined_by or ""
 
 
-def _access(report: ReportedKey) -> Iterator[Fact]:
+def _access_facts(report: ReportedKey) -> Iterator[Fact]:
     users = []
     for user, coverage in sorted(report.shared.items()):
         if coverage == FULL:
@@ -141,17 +151,20 @@ def _access(report: ReportedKey) -> Iterator[Fact]:
         yield "Quorum", "not required"
 
 
-def _protection(key: Key) -> Iterator[Fact]:
-    def word(name: str, true: str = "yes", false: str = "no") -> str:
+def _protection_facts(key: Key) -> Iterator[Fact]:
+    def attribute_text(name: str, true: str = "yes", false: str = "no") -> str:
         if name in key.unknown:
             return "not reported"
         if name in key.attributes:
             return true
         return false
 
-    yield "Extractable", word("extractable", word("wrap_with_trusted", "only by trusted keys", "yes"))
-    yield "Sensitive", word("sensitive")
+    yield (
+        "Extractable",
+        attribute_text("extractable", attribute_text("wrap_with_trusted", "only by trusted keys", "yes")),
+    )
+    yield "Sensitive", attribute_text("sensitive")
     if "trusted" in key.attributes:
         yield "Trusted", "yes"
-    yield "Modifiable", word("modifiable")
-    yield "Origin", word("local", "generated on the HSM", "imported or derived")
+    yield "Modifiable", attribute_text("modifiable")
+    yield "Origin", attribute_text("local", "generated on the HSM", "imported or derived")

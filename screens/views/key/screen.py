@@ -1,4 +1,13 @@
-"""The keys of a cluster or token, a row for each key or pair, worst first."""
+"""The Keys tab: the keys of a cluster or a PKCS#11 token, one row for each key or key pair, worst first.
+
+The screen combines three sources. The *listing* of keys comes from the PKCS#11 library if there is one. The *reports*
+come later from `cloudhsm-cli`, which alone knows owners and sharing. The last sync check says whether every HSM has
+each key.
+
+The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the rows marked with the space bar, or else
+the row under the cursor. A row's `halves` are its PKCS#11 objects, and its `violations` are broken rules of `hsmctl key
+lint`.
+"""
 
 from __future__ import annotations
 
@@ -70,24 +79,24 @@ from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris, pair_uri
 
 
-def _form(verb: str, says: str, *, changes: bool = True, key: str = "", label: str = "") -> UiCommand:
+def _key_command(verb: str, says: str, *, changes: bool = True, key: str = "", label: str = "") -> UiCommand:
     """Make the command that opens the form of `hsmctl key VERB`."""
     return UiCommand(name=verb, help=says, form=("key", verb), changes=changes, key=key, label=label)
 
 
-GENERATE = _form("generate", "create a key for one purpose", key="plus")
-IMPORT = _form("import", "import a key or a certificate from a file", key="i")
+GENERATE = _key_command("generate", "create a key for one purpose", key="plus")
+IMPORT = _key_command("import", "import a key or a certificate from a file", key="i")
 USE = UiCommand(name="use", help="sign, encrypt or do anything else that this key allows", key="U")
-ROTATE = _form("rotate", "create a new key that replaces this one", key="T")
-DISABLE = _form("disable", "disable the marked keys, or this one", key="D")
-DELETE = _form("delete", "delete the marked keys, or this one", key="ctrl+d")
+ROTATE = _key_command("rotate", "create a new key that replaces this one", key="T")
+DISABLE = _key_command("disable", "disable the marked keys, or this one", key="D")
+DELETE = _key_command("delete", "delete the marked keys, or this one", key="ctrl+d")
 ACCEPT = UiCommand(name="accept", help="accept the advice on this key, with a reason and an end date", key="w")
 MARK = UiCommand(name="mark", help="mark or unmark the selected key, and go to the next", key="space")
 MARK_ALL = UiCommand(name="mark_all", help="mark all keys shown, or unmark them", key="asterisk,m")
-EXPORT = _form("export", "save a public key or certificate, or wrap a secret key", changes=False, key="E")
-WRAP = _form("wrap", "export this key, encrypted (wrapped) with another key")
-SIGN = _form("sign", "sign a file with this key", changes=False)
-VERIFY = _form("verify", "verify a signature with this key", changes=False)
+EXPORT = _key_command("export", "save a public key or certificate, or wrap a secret key", changes=False, key="E")
+WRAP = _key_command("wrap", "export this key, encrypted (wrapped) with another key")
+SIGN = _key_command("sign", "sign a file with this key", changes=False)
+VERIFY = _key_command("verify", "verify a signature with this key", changes=False)
 KEYS = (
     MARK,
     MARK_ALL,
@@ -97,24 +106,26 @@ KEYS = (
     IMPORT,
     EXPORT,
     WRAP,
-    _form("unwrap", "import a wrapped key"),
-    _form("copy", "copy the marked keys, or this one, to another cluster or token")._replace(name="copy_keys"),
+    _key_command("unwrap", "import a wrapped key"),
+    _key_command("copy", "copy the marked keys, or this one, to another cluster or token")._replace(name="copy_keys"),
     SIGN,
     VERIFY,
-    _form("mac", "compute the MAC of a file with this key", changes=False, label="compute MAC"),
-    _form("encrypt", "encrypt a file with this key", changes=False),
-    _form("decrypt", "decrypt a file with this key", changes=False),
-    _form("derive", "derive a secret from this key"),
-    _form("csr", "create a certificate signing request for this key", changes=False, label="create CSR"),
-    _form("selfsign", "create a self-signed certificate for this key", changes=False, label="self-sign"),
-    _form("issue", "issue a certificate for a request with this CA key", changes=False, label="issue certificate"),
-    _form("set", "change attributes of this key", label="set attributes"),
-    _form("rename", "change the label of this key"),
-    _form("share", "let other crypto users use the marked keys, or this one")._replace(available=about_cluster),
-    _form("unshare", "stop sharing the marked keys, or this one")._replace(available=about_cluster),
+    _key_command("mac", "compute the MAC of a file with this key", changes=False, label="compute MAC"),
+    _key_command("encrypt", "encrypt a file with this key", changes=False),
+    _key_command("decrypt", "decrypt a file with this key", changes=False),
+    _key_command("derive", "derive a secret from this key"),
+    _key_command("csr", "create a certificate signing request for this key", changes=False, label="create CSR"),
+    _key_command("selfsign", "create a self-signed certificate for this key", changes=False, label="self-sign"),
+    _key_command(
+        "issue", "issue a certificate for a request with this CA key", changes=False, label="issue certificate"
+    ),
+    _key_command("set", "change attributes of this key", label="set attributes"),
+    _key_command("rename", "change the label of this key"),
+    _key_command("share", "let other crypto users use the marked keys, or this one")._replace(available=about_cluster),
+    _key_command("unshare", "stop sharing the marked keys, or this one")._replace(available=about_cluster),
     ROTATE,
     DISABLE,
-    _form("enable", "enable the marked keys, or this one"),
+    _key_command("enable", "enable the marked keys, or this one"),
     DELETE,
     form_command("import_certificate", "store a certificate in the cluster or token", "key", "cert", "import"),
     form_command(
@@ -143,12 +154,14 @@ REPORTS = (
     MECHANISMS,
 )
 _STORE_CERTIFICATE = ("key", "cert", "import")
-"""Its key is picked in the form: the certificate need not be that of the selected key, or of any."""
-_OF_BOTH_HALVES = ("disable", "enable", "delete")
-_MOST_NAMED = 6
+"""The form that imports a certificate. It is not given the selected key, because the certificate may belong to another
+key or to none."""
+_VERBS_FOR_WHOLE_PAIR = ("disable", "enable", "delete")
+"""The commands that act on both the private and the public key of a pair."""
+_MAX_NAMED_KEYS = 6
 """Number of keys that a form names; the others are counted."""
 _NEVER_SHOWN = 10_000
-"""The least width of a column that is only for filters and saved files."""
+"""A `from_width` that no terminal reaches, for a column that only filters and saved files use."""
 _NO_KEY = (
     (("This user can see no key.", TextRole.STRONG),),
     (("A crypto user sees its own keys, those shared with it, and public keys.", TextRole.MUTED),),
@@ -159,23 +172,24 @@ _NO_KEY_ON_TOKEN = (
     (),
     (*keycap("+", "Generate a key"), *keycap("i", "Import a key or certificate")),
 )
-_COUNTS = (
+_TALLY_GROUPS = (
     (Mark.BAD, "failed", (Mark.BAD, Mark.DIFFERENT)),
     (Mark.ATTENTION, "with warnings", (Mark.ATTENTION, Mark.ATTRIBUTES, Mark.PARTIAL)),
     (Mark.UNPROVEN, "not checked", (Mark.UNPROVEN, Mark.UNREADABLE)),
     (Mark.PENDING, "being copied", (Mark.PENDING,)),
 )
+"""The counts in the banner: each one's symbol, its label, and the row marks that it includes."""
 _KINDS = {"secret": "secret key", "private": "private key", "public": "public key", "data": "data object"}
 
 
-def _name(row: KeyRow) -> Spans:
+def _name_cell(row: KeyRow) -> Spans:
     if row.mark.tone is Tone.GOOD and row.is_disabled:
         return ((f"– {row.key.identity}", TextRole.MUTED),)
     return sign(row.mark), (f" {row.key.identity}", TextRole.PLAIN)
 
 
-def _status(row: KeyRow) -> Spans:
-    """Name only the exceptions; the verdict says what holds for all other keys."""
+def _status_cell(row: KeyRow) -> Spans:
+    """Return the STATUS cell. It is empty for a healthy key, because the banner covers those."""
     if row.mark.tone is Tone.GOOD:
         return ()
     return ((row.status, role(row.mark)),)
@@ -200,12 +214,13 @@ def _broken_rules(row: KeyRow) -> str:
     return " ".join(dict.fromkeys(violation.rule.rule_id for violation in row.violations))
 
 
-def _extra(name: str, text: Callable[[KeyRow], str], from_width: int) -> TableColumn[KeyRow]:
+def _optional_column(name: str, text: Callable[[KeyRow], str], from_width: int) -> TableColumn[KeyRow]:
+    """Return a dimmed column that appears only if the table is at least `from_width` wide."""
     return TableColumn(heading=(name,), text=text, role=TextRole.MUTED, width=5, grows=True, from_width=from_width)
 
 
 _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
-    TableColumn(heading=("KEY",), text=lambda row: str(row.key.identity), draw=_name, width=18, grows=True),
+    TableColumn(heading=("KEY",), text=lambda row: str(row.key.identity), draw=_name_cell, width=18, grows=True),
     TableColumn(heading=("TYPE",), text=lambda row: row.key.algorithm, width=8, grows=True),
     TableColumn(
         heading=("CLASS",),
@@ -223,49 +238,56 @@ _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
         grows=True,
         from_width=66,
     ),
-    _extra("OWNER", lambda row: row.owner, 100),
-    _extra("ID", lambda row: row.key.identity.key_id.hex(), 116),
-    _extra("PRINT", _fingerprint, 150),
+    _optional_column("OWNER", lambda row: row.owner, 100),
+    _optional_column("ID", lambda row: row.key.identity.key_id.hex(), 116),
+    _optional_column("PRINT", _fingerprint, 150),
     TableColumn(
         heading=("STATUS",),
         text=lambda row: row.status,
-        draw=_status,
+        draw=_status_cell,
         sort_key=lambda row: rank(row.mark),
         width=17,
         fills=True,
     ),
-    _extra("LINT", _broken_rules, _NEVER_SHOWN),
+    _optional_column("LINT", _broken_rules, _NEVER_SHOWN),
 )
 _NARROW_WIDTHS = {"OWNER": 0, "CLASS": 76}
 _COLUMNS_OF_SEVERAL_USERS = tuple(
     column._replace(from_width=_NARROW_WIDTHS.get(column.name, column.from_width)) for column in _COLUMNS
 )
-"""Where keys have different owners, the owner is the last column to give way."""
+"""The columns if keys have different owners. OWNER then stays visible at any width."""
 _RANDOM_COLUMNS = tuple(number for number, column in enumerate(_COLUMNS) if column.name in ("ID", "PRINT"))
+"""The indexes of the hexadecimal columns, which a filter term can match by accident."""
 
 
 def _filter_cells(row: KeyRow) -> list[str]:
-    """Return the texts by which a filter marks a key; the table shows the id of a key without a label as its name."""
+    """Return the texts that a filter matches when it marks keys.
+
+    The first is the label alone, although the table shows the id as the name of a key without a label.
+    """
     return [text(row.key.identity.label), *(column.text(row) for column in _COLUMNS[1:])]
 
 
 def _rows_meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tuple[Sequence[KeyRow], str]:
-    """Return the rows that meet the conditions, and a note about those of which that is unknown."""
+    """Return the rows that meet a filter's conditions, and a note about rows for which that cannot be decided."""
     try:
         tests = [parse_condition(condition) for condition in conditions]
     except UsageError as error:
         return (), error.why
-    meeting = []
+    matching_rows = []
     unknown_names = []
     for row in rows:
         unknown = unknown_conditions(tests, KeyFacts(row.halves, row.reports[0], row.age))
         if unknown:
             unknown_names.append(unknown[0])
         elif unknown is not None:
-            meeting.append(row)
+            matching_rows.append(row)
     if unknown_names:
-        return meeting, f"{' or '.join(sorted({*unknown_names}))} unknown for {counted(len(unknown_names), 'key')}"
-    return meeting, ""
+        return (
+            matching_rows,
+            f"{' or '.join(sorted({*unknown_names}))} unknown for {counted(len(unknown_names), 'key')}",
+        )
+    return matching_rows, ""
 
 
 def _selected_by_text(row_filter: Filter, row: KeyRow) -> bool:
@@ -285,6 +307,7 @@ class KeyScreen(ClusterOrTokenScreen):
     main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, DESCRIBE, DELETE, IMPORT, ROTATE, FILTER)
     split = "-beside"
     own: OwnData[Listing]
+    """Loads the listing in the background, and passes partial and complete results to the table."""
 
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._rows = KeyRows()
@@ -306,12 +329,12 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Reload unasked, unless a login was refused or a password was not entered."""
+        """Whether to reload periodically. A refused login or a missing password stops that."""
         return not isinstance(self.own.error, Denied | UsageError)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line; without a key, those that make one."""
+        """Return the commands for the footer. Without any key, these are the commands that create one."""
         row = self.keys_table.current
         if missing_host_fix(self):
             return (FIX._replace(label="add a client host"),)
@@ -361,6 +384,11 @@ class KeyScreen(ClusterOrTokenScreen):
         return next((str(row.key.identity) for row in rows), None)
 
     def _why_no_target(self, verb: str, *, several: bool) -> str:
+        """Return why `verb` cannot act on the chosen keys, or an empty string if it can.
+
+        Args:
+            several: Whether the command accepts more than one key.
+        """
         if self.own.value is None and self._rows.rows:
             return "not all keys have been read, so a key may lack its other half"
         if hidden := self.keys_table.hidden_marks:
@@ -372,7 +400,7 @@ class KeyScreen(ClusterOrTokenScreen):
         return ""
 
     def show(self) -> None:
-        """Show what a new check has found, and the keys that problems name."""
+        """Rebuild the rows if a sync check has new results or the problems about keys have changed."""
         check = self.check.current
         has_new_result = check.judgement is not self._joined[0] or check.coverage is not self._joined[1]
         if not check.running and (has_new_result or self._key_problems() != self._joined_problems):
@@ -382,11 +410,14 @@ class KeyScreen(ClusterOrTokenScreen):
         return self.known_problems._replace(problems=self.subject_problems())
 
     def _gaps(self) -> set[Hashable]:
-        """Return the problems with the key counts. Only a later listing can show which key they are about."""
+        """Return the ids of the problems about differing key counts.
+
+        Only a newer listing can show which key is missing.
+        """
         return {problem.identity for problem in self.subject_problems() if problem.about == KEY_METRIC}
 
     def list_note(self, shown: int, total: int) -> str:
-        """Count the marked rows, and the rows by kind."""
+        """Return the note on the table's border: the number of marked rows, or of rows of each kind."""
         if marked_rows := self.keys_table.marked_items:
             return f"{len(marked_rows):,} marked · {super().list_note(shown, total)}"
         if shown < total:
@@ -410,7 +441,7 @@ class KeyScreen(ClusterOrTokenScreen):
         self.reload()
 
     def action_check(self, arguments: str = "") -> None:
-        """Check now. A cluster's token hides its HSMs, so there cloudhsm-cli is asked."""
+        """Run a sync check. A cluster's PKCS#11 token hides the individual HSMs, so `cloudhsm-cli` is used there."""
         context = self.session.connection.context
         if self.cluster and context.tokens and context.clients and not (arguments or self.check.options):
             self.check_everything(self.cluster, CheckOptions(via=EvidenceLevel.LOGIN))
@@ -425,7 +456,11 @@ class KeyScreen(ClusterOrTokenScreen):
             self.update_header()
 
     def action_mark_all(self) -> None:
-        """Mark all keys shown, or unmark them if all are marked; not those that match by chance or by ignorance."""
+        """Mark all keys that the filter shows, or unmark them if all are marked.
+
+        Marked keys may be deleted next, so a key is skipped if it matches only by its id or fingerprint, or by an
+        attribute that is not known.
+        """
         rows = self.keys_table.rows
         if term := rows.unknown_column():
             self.warn(f"not marked: unknown column in {term}")
@@ -437,16 +472,16 @@ class KeyScreen(ClusterOrTokenScreen):
         if unknown:
             self.warn(f"not marked: {unknown}")
         if row_filter.terms:
-            meeting = len(selected)
+            matching_count = len(selected)
             selected = [row for row in selected if _selected_by_text(row_filter, row)]
-            if by_chance := meeting - len(selected):
+            if accidental_count := matching_count - len(selected):
                 why = "matched only by id or fingerprint, or by an unknown attribute; filter with id:HEX"
-                self.warn(f"not marked: {counted(by_chance, 'key')} {why}")
+                self.warn(f"not marked: {counted(accidental_count, 'key')} {why}")
         self.keys_table.mark(selected)
         self.update_header()
 
     def why_unfit(self, command: UiCommand) -> str:
-        """Say why the selected key cannot do what a command needs."""
+        """Return why a command does not apply to the one chosen key, or an empty string if it does."""
         if len(self.chosen) != 1:
             return ""
         if command is ACCEPT and not self.chosen[0].violations:
@@ -454,7 +489,10 @@ class KeyScreen(ClusterOrTokenScreen):
         return why_unfit_for(self.chosen[0], command.name)
 
     def fitting_command(self, command: UiCommand) -> UiCommand | None:
-        """Lead from the export of a secret key to Wrap, the only way in which it leaves."""
+        """Return the command to run in place of `command`: exporting a secret key becomes wrapping it.
+
+        If that key cannot be wrapped, show a warning and return None.
+        """
         if command.form != EXPORT.form or [row.kind for row in self.chosen] != ["secret"]:
             return command
         if why := self.why_unfit(WRAP) or why_refused(WRAP, self):
@@ -487,7 +525,10 @@ class KeyScreen(ClusterOrTokenScreen):
             ask_to_accept(self, self.chosen[0], self.own.value.replica, self._join)
 
     async def action_fix(self) -> None:
-        """Open the step for the selected key, or for the worst problem. One that differs gets no fix of a rule."""
+        """Open the fix for the selected key, or for the worst problem.
+
+        A key that differs between HSMs leads to the Sync tab, not to the fix of a lint rule.
+        """
         row = self.keys_table.current
         if self.problem:
             await super().action_fix()
@@ -530,7 +571,7 @@ class KeyScreen(ClusterOrTokenScreen):
             return None
         if user:
             values["crypto_user"] = (user,)
-        if verb in _OF_BOTH_HALVES:
+        if verb in _VERBS_FOR_WHOLE_PAIR:
             keys = [half for row in self.chosen for half in row.halves]
         else:
             keys = [row.key for row in self.chosen]
@@ -550,9 +591,10 @@ class KeyScreen(ClusterOrTokenScreen):
         return row.owner
 
     def _acting_users(self, form: Form) -> set[str]:
-        """Return as whom a command must log in for the chosen keys; "" is the token's own user, or a typed one.
+        """Return the crypto users that a form's command must log in as to act on the chosen keys.
 
-        Only its owner can change or wrap a key, but any user that sees it can use it.
+        An empty string stands for the token's own user, or the one that the operator types. Only its owner can change
+        or wrap a key, but any user that sees it can use it.
         """
         if not form.field("crypto_user"):
             return {""}
@@ -571,13 +613,13 @@ class KeyScreen(ClusterOrTokenScreen):
         """Name the chosen keys in the form."""
         if not (form.field("keys") or form.field("key")) or form.path == _STORE_CERTIFICATE:
             return ()
-        more = len(self.chosen) - _MOST_NAMED
+        more = len(self.chosen) - _MAX_NAMED_KEYS
         lines: list[Spans] = [
             (
                 (f"  {row.key.identity}", TextRole.STRONG),
                 (f"  {row.key.algorithm} {_KINDS.get(row.kind, row.kind)}", TextRole.MUTED),
             )
-            for row in self.chosen[:_MOST_NAMED]
+            for row in self.chosen[:_MAX_NAMED_KEYS]
         ]
         if more > 0:
             lines.append(((f"  and {more:,} more", TextRole.STRONG),))
@@ -606,6 +648,7 @@ class KeyScreen(ClusterOrTokenScreen):
             self.verdict.update()
 
     def _show_listing(self, listing: Listing) -> None:
+        """Show a complete listing, and read the reports of `cloudhsm-cli` again if they are outdated."""
         self._entitle(listing)
         self.session.opened_tokens.add(listing.replica.name)
         self._join()
@@ -628,6 +671,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @work(group="reports", exclusive=True)
     async def _read_reports(self, listing: Listing) -> None:
+        """Read owners and sharing with `cloudhsm-cli`, showing its progress, then rebuild the rows."""
         gaps = self._gaps()
         self._reports_activity = Activity()
         progress_timer = self.set_interval(1.0, self.verdict.update)
@@ -647,18 +691,19 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @work(group="rows", exclusive=True)
     async def _join(self) -> None:
+        """Combine the listing, the reports, the sync check and the problems into the table's rows."""
         if self.own.value is None:
             return
         check = self.check.current
         reports = None if isinstance(self._reports, HsmctlError) else self._reports
         if reports and not self._gaps() <= self._gaps_at_report:
-            reports = reports._replace(connected=0)  # it still names the owners, but speaks for no HSM
+            reports = reports._replace(connected=0)  # outdated: use it for owners, but not as evidence of sync
         self._joined = check.judgement, check.coverage
         problems = self._key_problems()
         self._joined_problems = problems
-        join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
+        build_rows = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
         try:
-            self._rows = await call(join)
+            self._rows = await call(build_rows)
         except HsmctlError as error:
             self.own.error = error
         if not self.own.error:
@@ -682,7 +727,10 @@ class KeyScreen(ClusterOrTokenScreen):
             self.hsmctl_app.check(self.cluster)
 
     def _scope(self, listing: Listing) -> KeyScope:
-        """Return the scope of the rows, which include keys that a check has found but the listed HSM lacks."""
+        """Return how many of the cluster's keys the rows cover.
+
+        The count includes keys that a sync check has found but the listed HSM lacks.
+        """
         scope = self._rows.scope or visible_keys(listing).scope
         scope = scope or KeyScope.of(listing.inventory.key_count, (), (), listing.inventory.total_keys)
         kinds = self._rows.kinds
@@ -692,7 +740,7 @@ class KeyScreen(ClusterOrTokenScreen):
     def _verdict(self, listing: Listing, width: int) -> list[Spans]:
         rows = self._rows
         inventory = listing.inventory
-        counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _COUNTS]
+        counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _TALLY_GROUPS]
         (_, _, failed), (_, _, warned), (_, _, unchecked), (_, _, copying) = counts
         is_asking = any(worker.group == "reports" and not worker.is_finished for worker in self.workers)
         holders = "HSMs" if self.cluster else "tokens"
@@ -739,7 +787,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def _detail(self, room: Size) -> list[Spans]:
         row = self.keys_table.current
-        at = self.check.at
+        checked_at = self.check.at
         if row is None:
             return []
         if isinstance(self._reports, HsmctlError):
@@ -750,7 +798,7 @@ class KeyScreen(ClusterOrTokenScreen):
             no_report = ""
             if row.key.key_type:
                 no_report = "Unknown: cloudhsm-cli does not list this key"
-        checked = ""
-        if at:
-            checked = f"{clock_time(self.session.connection.clock.now(), at)} UTC"
-        return key_lines(row, room.width, self.runnable, checked=checked, no_report=no_report)
+        check_time_text = ""
+        if checked_at:
+            check_time_text = f"{clock_time(self.session.connection.clock.now(), checked_at)} UTC"
+        return key_lines(row, room.width, self.runnable, checked=check_time_text, no_report=no_report)

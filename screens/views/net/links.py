@@ -1,4 +1,8 @@
-"""Draw the peerings, VPN tunnels and Direct Connect interfaces that a client depends on, one in each line."""
+"""Draws the Network tab's table of *links*: the VPC peerings, VPN tunnels and Direct Connect interfaces of a client.
+
+`NetScreen` calls `link_lines` for the selected client. `Histories` holds each link's recent states, and a line is
+`Spans`, a tuple of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +20,24 @@ from hsmctl.net.rules.links import Link, usage
 
 _HEADINGS = ("  Link", "State", "For", "Last day", "Takes over")
 _GAP = "  "
-_NARROWEST = 12
+_MIN_COLUMN_WIDTH = 12
 
 
 def link_lines(links: Sequence[Link], histories: Histories, now: datetime, width: int) -> list[Spans]:
-    """Show each link with its state, its last day, and what takes over from it; nothing if there is none."""
+    """Return a table of each link's state, its last 24 hours, and the links that take over if it fails.
+
+    Without links, the result is empty.
+    """
     if not links:
         return []
     table: list[Sequence[Spans]] = [[((heading, TextRole.MUTED),) for heading in _HEADINGS]]
     table += [_cells(link, histories, now) for link in links]
-    wanted = [max(sum(len(text) for text, _ in cell) for cell in column) for column in zip(*table, strict=True)]
-    least = [wanted[0], *(min(_NARROWEST, length) for length in wanted[1:])]  # tunnels differ only at the end
-    widths = share_room(least, wanted, width - len(_GAP) * len(wanted))
+    full_widths = [max(sum(len(text) for text, _ in cell) for cell in column) for column in zip(*table, strict=True)]
+    min_widths = [
+        full_widths[0],
+        *(min(_MIN_COLUMN_WIDTH, length) for length in full_widths[1:]),
+    ]  # tunnels differ only at the end
+    widths = share_room(min_widths, full_widths, width - len(_GAP) * len(full_widths))
     lines: list[Spans] = []
     for cells in table:
         spans = [SPACE]

@@ -1,4 +1,10 @@
-"""Draw the path from a client to an HSM, a hop in each line with request beside reply, and its cause and fix."""
+"""Draws the network path from one client to one HSM, and the cause and fix if it is blocked.
+
+A `PairResult` is the analysis of AWS's configuration for that pair: a forward and a reply path, each a list of *hops*
+such as security groups and route tables, and findings, of which `primary` is the main cause. `Reachability` holds all
+pairs and the results of *probes*, which are real connection tests. `NetScreen` shows the returned lines, each a tuple
+of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +49,9 @@ _HOPS = {
 }
 """The name of each kind of hop, and what is said if it lets the packet pass."""
 _IN_VPC = (HopKind.CLIENT, HopKind.HSM, HopKind.SECURITY_GROUP, HopKind.NETWORK_ACL, HopKind.ROUTE_TABLE)
-_ENDS = (HopKind.CLIENT, HopKind.HSM)
-_TO_SITE = (HopKind.VPN, HopKind.DIRECT_CONNECT)
-_FAULTS = {
+_ENDPOINTS = (HopKind.CLIENT, HopKind.HSM)
+_ON_PREMISES_LINKS = (HopKind.VPN, HopKind.DIRECT_CONNECT)
+_FAULT_TEXTS = {
     FindingCode.SG_EGRESS_NO_MATCH: "no outbound rule",
     FindingCode.SG_INGRESS_NO_MATCH: "no inbound rule",
     FindingCode.NACL_FWD_EGRESS_DENY: "denies outbound",
@@ -56,15 +62,15 @@ _FAULTS = {
     FindingCode.PERMISSION_GAP: "could not be read",
     FindingCode.CROSS_ACCOUNT_OPAQUE: "in another account",
 }
-"""Words for the codes that do not read well without their prefix."""
-_LOW = 8
-"""Height up to which only the key line names the key that copies the fix."""
+"""Texts for the finding codes that would read badly if derived from the code's name."""
+_MAX_HEIGHT_WITHOUT_COPY_HINT = 8
+"""Up to this height of the pane, only the footer names the key that copies the fix."""
 _MARGIN = 8
 """Width of the labels Cause, Fix and Test."""
 
 
 class HopLine(NamedTuple):
-    """A hop as the request and the reply meet it; None if one of them does not pass it."""
+    """One hop with its result in each direction. A direction is None if it does not use this hop."""
 
     hop: Hop
     request: Hop | None
@@ -72,25 +78,25 @@ class HopLine(NamedTuple):
 
     @property
     def passes(self) -> bool:
-        """Return whether it lets both through."""
+        """Return whether the hop lets through every direction that uses it."""
         return all(hop.verdict is NetVerdict.REACHABLE for hop in (self.request, self.reply) if hop)
 
 
 @lru_cache(maxsize=1024)
 def hop_lines(forward: NetPath, reply: NetPath) -> Sequence[HopLine]:
-    """Join both directions, in the order of the request."""
+    """Align the hops of the request and of the reply, in the order of the request."""
     request_hops = forward.hops
     reply_hops = reply.hops[::-1]
     matcher = SequenceMatcher(None, [hop[:2] for hop in request_hops], [hop[:2] for hop in reply_hops], autojunk=False)
     lines: list[HopLine] = []
-    for what, start, end, first, last in matcher.get_opcodes():
-        if what == "equal":
-            both_ways = zip(request_hops[start:end], reply_hops[first:last], strict=True)
+    for opcode, request_start, request_end, reply_start, reply_end in matcher.get_opcodes():
+        if opcode == "equal":
+            both_ways = zip(request_hops[request_start:request_end], reply_hops[reply_start:reply_end], strict=True)
             lines += (HopLine(request_hop, request_hop, reply_hop) for request_hop, reply_hop in both_ways)
         else:
-            only_request = [HopLine(hop, hop, None) for hop in request_hops[start:end]]
-            only_reply = [HopLine(hop, None, hop) for hop in reply_hops[first:last]]
-            if end == len(request_hops) - 1:  # just before the HSM
+            only_request = [HopLine(hop, hop, None) for hop in request_hops[request_start:request_end]]
+            only_reply = [HopLine(hop, None, hop) for hop in reply_hops[reply_start:reply_end]]
+            if request_end == len(request_hops) - 1:  # just before the HSM
                 lines += [*only_reply, *only_request]
             else:
                 lines += [*only_request, *only_reply]
@@ -98,51 +104,55 @@ def hop_lines(forward: NetPath, reply: NetPath) -> Sequence[HopLine]:
 
 
 def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list[Spans]:
-    """Show a line for each hop. If not all fit, those that let both directions pass are counted."""
+    """Return a table with a row for each hop. If not all fit, the hops that block nothing are only counted."""
     hops = hop_lines(pair.forward, pair.reply)
-    rows = list(zip(_sides(hops), hops, strict=True))
-    shown = rows
+    rows = list(zip(_location_labels(hops), hops, strict=True))
+    visible_rows = rows
     if len(rows) >= room.height:
-        shown = [(side, line) for side, line in rows if not line.passes or line.hop.kind in _ENDS]
-        if len(shown) + 2 > room.height:
-            shown = [(side, line) for side, line in shown if not line.passes]
+        visible_rows = [(side, line) for side, line in rows if not line.passes or line.hop.kind in _ENDPOINTS]
+        if len(visible_rows) + 2 > room.height:
+            visible_rows = [(side, line) for side, line in visible_rows if not line.passes]
     head = [((text, TextRole.MUTED),) for text in ("", "Hop", "Resource", "Request ↓", "Reply ↑")]
     table: list[Sequence[Spans]] = [head]
     previous_side = ""
-    for side, line in shown:
+    for side, line in visible_rows:
         label = "" if side == previous_side else side
         table.append([((label, TextRole.HEADING),), *_cells(reachability, pair, line)])
         previous_side = side
     if room.width < 96:
         table = [cells[1:] for cells in table]
-    wanted = [max(sum(len(text) for text, _ in cell) for cell in column) for column in zip(*table, strict=True)]
-    widths = share_room([min(12, width) for width in wanted], wanted, room.width - 2 * len(wanted))
+    full_widths = [max(sum(len(text) for text, _ in cell) for cell in column) for column in zip(*table, strict=True)]
+    widths = share_room([min(12, width) for width in full_widths], full_widths, room.width - 2 * len(full_widths))
     gap = " " * max(2, min(8, (room.width - sum(widths)) // len(widths))), TextRole.PLAIN
     lines: list[Spans] = []
     for cells in table:
         spans = [span for cell, width in zip(cells, widths, strict=True) for span in (*fit_spans(cell, width), gap)]
         lines.append((SPACE, *spans[:-1]))  # no gap after the last cell
-    for index, (_, line) in enumerate(shown, 1):
+    for index, (_, line) in enumerate(visible_rows, 1):
         if not line.passes:
             worst = min((hop.verdict.mark for hop in (line.request, line.reply) if hop), key=rank)
             lines[index : index + 1] = tinted([lines[index]], role(worst))
-    if folded := len(rows) - len(shown):
-        lines.append((SPACE, sign(Mark.REPORTED), (f" {counted(folded, 'other hop')}; d lists all", TextRole.MUTED)))
+    if hidden_count := len(rows) - len(visible_rows):
+        lines.append(
+            (SPACE, sign(Mark.REPORTED), (f" {counted(hidden_count, 'other hop')}; d lists all", TextRole.MUTED))
+        )
     return lines
 
 
-def _sides(lines: Sequence[HopLine]) -> Iterator[str]:
-    """Yield where each hop is."""
-    between = [index for index, line in enumerate(lines) if line.hop.kind not in _IN_VPC]
-    routed = max((index for index, line in enumerate(lines) if line.request and line.request.leads_to), default=0)
-    outside = any(line.hop.kind in _TO_SITE for line in lines)
+def _location_labels(lines: Sequence[HopLine]) -> Iterator[str]:
+    """Yield for each hop the part of the network that it is in, such as "Client VPC" or "Link"."""
+    link_indexes = [index for index, line in enumerate(lines) if line.hop.kind not in _IN_VPC]
+    last_routing_index = max(
+        (index for index, line in enumerate(lines) if line.request and line.request.leads_to), default=0
+    )
+    is_on_premises = any(line.hop.kind in _ON_PREMISES_LINKS for line in lines)
     for index in range(len(lines)):
-        if not between:
-            yield "Client subnet" if index <= routed else "HSM subnet"
-        elif index < between[0]:
-            yield "On premises" if outside else "Client VPC"
+        if not link_indexes:
+            yield "Client subnet" if index <= last_routing_index else "HSM subnet"
+        elif index < link_indexes[0]:
+            yield "On premises" if is_on_premises else "Client VPC"
         else:
-            yield "Link" if index <= between[-1] else "HSM VPC"
+            yield "Link" if index <= link_indexes[-1] else "HSM VPC"
 
 
 def _cells(reachability: Reachability, pair: PairResult, line: HopLine) -> Sequence[Spans]:
@@ -151,31 +161,37 @@ def _cells(reachability: Reachability, pair: PairResult, line: HopLine) -> Seque
         name = reachability.client_name(pair)
     else:
         name = line.hop.id
-    sent = {HopKind.CLIENT: (f"to port {pair.port}", "receives"), HopKind.HSM: ("receives", "replies")}
-    request, reply = sent.get(kind, (_HOPS[kind][1],) * 2)
+    endpoint_texts = {HopKind.CLIENT: (f"to port {pair.port}", "receives"), HopKind.HSM: ("receives", "replies")}
+    request, reply = endpoint_texts.get(kind, (_HOPS[kind][1],) * 2)
     stateful = kind is HopKind.SECURITY_GROUP
     kind_role = TextRole.PLAIN if line.passes else TextRole.STRONG
     reply_cell: Spans
     if stateful:
         reply_cell = (sign(Mark.REPORTED), (" stateful", TextRole.PLAIN))
     else:
-        reply_cell = _outcome(line.reply, pair.reply, pair, reply)
+        reply_cell = _direction_cell(line.reply, pair.reply, pair, reply)
     return (
         ((_HOPS[kind][0], kind_role),),
         ((name.replace("|", ", "), TextRole.MUTED),),
-        _outcome(line.request, pair.forward, pair, request),
+        _direction_cell(line.request, pair.forward, pair, request),
         reply_cell,
     )
 
 
-def _outcome(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> Spans:
-    """Say what a hop does with a packet. Rules are checked behind a blocked hop too, but the packet does not arrive."""
+def _direction_cell(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> Spans:
+    """Return the cell that says what a hop does with a packet in one direction.
+
+    Hops behind a blocking one are still judged, but the endpoint is shown as not reached.
+
+    Args:
+        passed: The text for a hop that lets the packet through.
+    """
     if hop is None:
         return (("  not used", TextRole.MUTED),)
     mark = hop.verdict.mark
     if hop.verdict is not NetVerdict.REACHABLE:
-        return sign(mark), (f" {_fault(hop, pair)}", role(mark))
-    if hop.kind in _ENDS and (path is pair.reply or hop.kind is HopKind.HSM):
+        return sign(mark), (f" {_fault_text(hop, pair)}", role(mark))
+    if hop.kind in _ENDPOINTS and (path is pair.reply or hop.kind is HopKind.HSM):
         route = list(pair.forward.hops)
         if hop is pair.reply.hops[-1]:
             route += path.hops
@@ -193,11 +209,11 @@ def _outcome(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> S
     return sign(mark), (f" {words}", TextRole.PLAIN)
 
 
-def _fault(hop: Hop, pair: PairResult) -> str:
+def _fault_text(hop: Hop, pair: PairResult) -> str:
     code = next(
         (finding.code for finding in pair.findings if finding.decides and finding.code in hop.codes), hop.codes[0]
     )
-    words = _FAULTS.get(code) or code.partition("_")[2].replace("_", " ").lower()
+    words = _FAULT_TEXTS.get(code) or code.partition("_")[2].replace("_", " ").lower()
     for finding in pair.findings:
         if finding.code is code and (number := denying_rule(finding, hop.id)):
             return f"rule {number} {words}"
@@ -205,31 +221,40 @@ def _fault(hop: Hop, pair: PairResult) -> str:
 
 
 def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult, room: Size) -> list[Spans]:
-    """Show what decides the path with its fix, the connection test, and the remarks."""
+    """Return the causes of a blocked path with their fixes, the result of the connection test, and notes.
+
+    The client's other failing paths follow as far as there is room.
+    """
     blocks: list[Sequence[Spans]] = []
-    deciding = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
-    for finding in deciding:
+    causes = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
+    for finding in causes:
         blocks.append(_labelled_lines("Cause", _sentence(finding), TextRole.STRONG, room.width))
         caution, command = reachability.admission(pair) if finding is pair.primary else ("", "")
         blocks.append(_labelled_lines("Note", caution, TextRole.WARN, room.width))
-        blocks.append(_fix(command or finding.fix, room.width))
+        blocks.append(_fix_lines(command or finding.fix, room.width))
         if command:
-            blocks.append(_fix(finding.fix, room.width, "In AWS"))
-        elif finding is pair.primary and begins_with_aws(finding.fix) and room.height > _LOW:
+            blocks.append(_fix_lines(finding.fix, room.width, "In AWS"))
+        elif finding is pair.primary and begins_with_aws(finding.fix) and room.height > _MAX_HEIGHT_WITHOUT_COPY_HINT:
             blocks.append(
-                [((" " * _MARGIN, TextRole.PLAIN), *keycap("f", "Copy"), (_helps(paths, pair), TextRole.MUTED))]
+                [
+                    (
+                        (" " * _MARGIN, TextRole.PLAIN),
+                        *keycap("f", "Copy"),
+                        (_fix_coverage_text(paths, pair), TextRole.MUTED),
+                    )
+                ]
             )
-    untested = "Not tested. c connects from the client hosts, which also shows firewalls that AWS cannot see."
-    tested = _test_result_text(reachability, pair)
-    if tested or not deciding:
-        blocks.append(_labelled_lines("Test", tested or untested, TextRole.PLAIN, room.width))
+    untested_text = "Not tested. c connects from the client hosts, which also shows firewalls that AWS cannot see."
+    test_result = _test_result_text(reachability, pair)
+    if test_result or not causes:
+        blocks.append(_labelled_lines("Test", test_result or untested_text, TextRole.PLAIN, room.width))
     blocks += (
         _labelled_lines("Note", _sentence(finding), TextRole.PLAIN, room.width)
         for finding in pair.findings
         if not finding.decides
     )
     for other in _other_causes(paths, pair):
-        block = list(_cause_of(other, room.width))
+        block = list(_other_cause_lines(other, room.width))
         if sum(len(earlier) + 1 for earlier in blocks) + len(block) > room.height:
             break
         blocks.append(block)
@@ -251,11 +276,11 @@ def _other_causes(paths: ClientPaths, pair: PairResult) -> Iterable[Sequence[Pai
     return groups.values()
 
 
-def _cause_of(pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
+def _other_cause_lines(pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
     if finding := pairs[0].primary:
         yield heading(f"Path to {listed([pair.hsm for pair in pairs], 3)}")
         yield from _labelled_lines("Cause", _sentence(finding), TextRole.PLAIN, width)
-        yield from _fix(finding.fix, width)
+        yield from _fix_lines(finding.fix, width)
 
 
 def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
@@ -274,22 +299,22 @@ def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
 
 
 def probe_words(reachability: Reachability, pair: PairResult) -> str:
-    """Return what the connection test met, in a few words."""
+    """Return the result of the connection test in a few words, such as "connected in 1.2 ms"."""
     answer = reachability.answer(pair)
     if answer is None and (test := reachability.past_test(pair)):
         return "passed" if test.verdict is NetVerdict.REACHABLE else "failed"
     if not isinstance(answer, ProbeResult):
         return "could not test" if answer else "not tested"
     if reachability.mark(pair) is Mark.PROVED:
-        met = "connected"
+        result_text = "connected"
     else:
-        met = answer.answer.replace("_", " ").replace("tls", "TLS")
+        result_text = answer.answer.replace("_", " ").replace("tls", "TLS")
     if answer.p50:
-        return f"{met} in {answer.p50 * 1000:.1f} ms"
-    return met
+        return f"{result_text} in {answer.p50 * 1000:.1f} ms"
+    return result_text
 
 
-def _helps(paths: ClientPaths, pair: PairResult) -> str:
+def _fix_coverage_text(paths: ClientPaths, pair: PairResult) -> str:
     """Say how many of the client's paths have the same fix."""
     fixes = [other.primary.fix for other in paths.pairs.values() if other.primary]
     if pair.primary:
@@ -315,8 +340,8 @@ def _labelled_lines(label: str, text: str, text_role: TextRole, width: int) -> l
     return lines
 
 
-def _fix(fix: str, width: int, title: str = "Next") -> list[Spans]:
-    """Show a fix; a command is wrapped as in a shell."""
+def _fix_lines(fix: str, width: int, title: str = "Next") -> list[Spans]:
+    """Return the lines of a fix. A wrapped AWS CLI command gets backslashes, so that it can be pasted into a shell."""
     if not begins_with_aws(fix):
         return _labelled_lines(title, fix, TextRole.ACCENT, width)
     lines = _labelled_lines(title, fix, TextRole.ACCENT, width - 2)
@@ -324,6 +349,6 @@ def _fix(fix: str, width: int, title: str = "Next") -> list[Spans]:
     for index, (label, (text, text_role)) in enumerate(lines[:-1]):
         if text.count("'") % 2:
             is_in_quotes = not is_in_quotes
-        if not is_in_quotes:  # there a backslash would be part of the value
+        if not is_in_quotes:  # inside quotes, a backslash would become part of the value
             lines[index] = label, (f"{text} \\", text_role)
     return tinted(lines, TextRole.ACCENT)

@@ -1,4 +1,9 @@
-"""Which client reaches which HSM: as AWS configures it, as probes measured it, and one path in detail."""
+"""The Network tab: a matrix of which client can reach which HSM, and the selected path in detail.
+
+Results have two sources, both kept in a `Reachability`: the analysis of AWS's network configuration, with a
+`PairResult` for each client and HSM, and *probes*, which are real connection tests from client hosts. A matrix row is a
+`PathsOfClient`. Each column is an Availability Zone with a cell for each HSM; the *pitch* is the width of that cell.
+"""
 
 from __future__ import annotations
 
@@ -58,17 +63,17 @@ from hsmctl.status.rules.client_findings import last_probes
 from hsmctl.status.rules.problem import Cause
 
 _PITCHES = (18, 14, 12, 3, 2)
-"""Widths of an HSM's column, from wide to narrow; else 1."""
-_NAMED = 12
+"""The possible widths of an HSM's cell, widest first. If none fits, the width is 1."""
+_MIN_PITCH_FOR_NAMES = 12
 """From this width on, a column has the HSM's id and a word beside each sign."""
-_LINK = 16
-_PORT = 9
+_LINK_WIDTH = 16
+_PORT_WIDTH = 9
 _MAX_LINKS = 6
-"""Most links in their panel; the window with all details has the others."""
+"""The most rows in the Links panel. The details window lists all links."""
 
 
 def client_columns(
-    reachability: Reachability, known: KnownProblems, zones: Mapping[str, str], chosen_hsm: str, width: int
+    reachability: Reachability, known_problems: KnownProblems, zones: Mapping[str, str], chosen_hsm: str, width: int
 ) -> tuple[TableColumn[ClientPaths], ...]:
     """Return the columns for this width; none before the first result. `zones` gives the zone of each HSM."""
     if not reachability.pairs:
@@ -77,30 +82,37 @@ def client_columns(
         28, max(len("Client"), *(len(reachability.client_name(pair)) for pair in reachability.pairs)) + 2
     )
     groups = [(zone, list(hsms)) for zone, hsms in groupby(reachability.hsms, key=lambda hsm: zones.get(hsm, ""))]
-    port = TableColumn(heading=("PORT",), text=_port, role=TextRole.MUTED, width=_PORT)
+    port = TableColumn(heading=("PORT",), text=_port_text, role=TextRole.MUTED, width=_PORT_WIDTH)
     ports = []
     if len({(pair.port, pair.family) for pair in reachability.pairs}) > 1:
         ports.append(port)
-    room = (width - client_width - _LINK - (_PORT + 2) * len(ports) - 4 - 2 * len(groups)) // len(reachability.hsms)
+    room = (width - client_width - _LINK_WIDTH - (_PORT_WIDTH + 2) * len(ports) - 4 - 2 * len(groups)) // len(
+        reachability.hsms
+    )
     pitch = next((pitch for pitch in _PITCHES if pitch <= room), 1)
     return (
         TableColumn(
             heading=("CLIENT",),
             text=lambda paths: paths.name,
             draw=lambda paths: (
-                sign(sign_of(client_subject(paths.name), known, reachability.mark(reachability.worst(paths)))),
+                sign(sign_of(client_subject(paths.name), known_problems, reachability.mark(reachability.worst(paths)))),
                 (f" {paths.name}", TextRole.STRONG),
             ),
             width=client_width,
         ),
-        TableColumn(heading=("CONNECTS THROUGH",), text=_link, role=TextRole.MUTED, width=_LINK),
+        TableColumn(heading=("CONNECTS THROUGH",), text=_link_name, role=TextRole.MUTED, width=_LINK_WIDTH),
         *ports,
-        *(_zone(reachability, known, zone, hsms, chosen_hsm, pitch) for zone, hsms in groups),
+        *(_zone_column(reachability, known_problems, zone, hsms, chosen_hsm, pitch) for zone, hsms in groups),
     )
 
 
-def _zone(
-    reachability: Reachability, known: KnownProblems, zone: str, hsms: Sequence[str], chosen_hsm: str, pitch: int
+def _zone_column(
+    reachability: Reachability,
+    known_problems: KnownProblems,
+    zone: str,
+    hsms: Sequence[str],
+    chosen_hsm: str,
+    pitch: int,
 ) -> TableColumn[ClientPaths]:
     """Return the column for the HSMs of one zone."""
     width = pitch * len(hsms)
@@ -114,14 +126,14 @@ def _zone(
         return " ".join(_search_text(reachability, paths.pairs[hsm]) for hsm in hsms if hsm in paths.pairs)
 
     def draw(paths: ClientPaths) -> Spans:
-        cells = (_cell(reachability, known, paths.pairs.get(hsm), chosen_hsm, pitch) for hsm in hsms)
+        cells = (_cell(reachability, known_problems, paths.pairs.get(hsm), chosen_hsm, pitch) for hsm in hsms)
         return tuple(span for cell in cells for span in cell)
 
-    def saved(paths: ClientPaths) -> dict[str, str]:
+    def values_to_save(paths: ClientPaths) -> dict[str, str]:
         return {hsm: str(paths.pairs[hsm].verdict) for hsm in hsms if hsm in paths.pairs}
 
-    heading_lines = (title, ids) if pitch >= _NAMED else (title,)
-    return TableColumn(heading=heading_lines, text=text, draw=draw, width=width, sortable=False, saved=saved)
+    heading_lines = (title, ids) if pitch >= _MIN_PITCH_FOR_NAMES else (title,)
+    return TableColumn(heading=heading_lines, text=text, draw=draw, width=width, sortable=False, saved=values_to_save)
 
 
 def _search_text(reachability: Reachability, pair: PairResult) -> str:
@@ -130,14 +142,14 @@ def _search_text(reachability: Reachability, pair: PairResult) -> str:
 
 
 def _cell(
-    reachability: Reachability, known: KnownProblems, pair: PairResult | None, chosen_hsm: str, pitch: int
+    reachability: Reachability, known_problems: KnownProblems, pair: PairResult | None, chosen_hsm: str, pitch: int
 ) -> Iterator[Span]:
-    """Draw the result of a path, or the problem of the HSM at the end of an open one. An arrow marks the chosen HSM."""
+    """Draw the result of a path; if the path is open, the HSM's own problem instead. An arrow marks the chosen HSM."""
     if pair is None:
         return fit_spans((), pitch)
     mark = reachability.mark(pair)
     result = reachability.word(pair)
-    problem = deciding_problem(hsm_health_subject(pair.hsm), known, mark)
+    problem = deciding_problem(hsm_health_subject(pair.hsm), known_problems, mark)
     if problem and mark.tone is Tone.GOOD:
         mark = problem.mark
         result = problem.brief
@@ -145,33 +157,34 @@ def _cell(
     if pitch > 1:
         arrow = "›" if pair.hsm == chosen_hsm else " "
     word = ""
-    if pitch >= _NAMED:
+    if pitch >= _MIN_PITCH_FOR_NAMES:
         word = f" {result}"
     word_role = TextRole.MUTED if mark.tone is Tone.GOOD else role(mark)
     return fit_spans(((arrow, TextRole.ACCENT), sign(mark), (word, word_role)), pitch)
 
 
-def _port(paths: ClientPaths) -> str:
+def _port_text(paths: ClientPaths) -> str:
     return f"{paths.port} IPv{paths.family}"
 
 
-def _link(paths: ClientPaths) -> str:
+def _link_name(paths: ClientPaths) -> str:
     return next((pair.link for pair in paths.pairs.values() if pair.link), "")
 
 
 def target_lines(
-    reachability: Reachability, known: KnownProblems, paths: ClientPaths, cluster: Cluster, room: Size
+    reachability: Reachability, known_problems: KnownProblems, paths: ClientPaths, cluster: Cluster, room: Size
 ) -> Iterator[Spans]:
     """Show the client's path to each HSM with its address and its connection test, worst first."""
     hsms = {hsm.hsm_id: hsm for hsm in cluster.hsms}
     marks = {
-        hsm_id: sign_of(hsm_subject(hsm_id), known, reachability.mark(pair)) for hsm_id, pair in paths.pairs.items()
+        hsm_id: sign_of(hsm_subject(hsm_id), known_problems, reachability.mark(pair))
+        for hsm_id, pair in paths.pairs.items()
     }
     pairs = sorted((pair for pair in paths.pairs.values() if pair.hsm in hsms), key=lambda pair: rank(marks[pair.hsm]))
     if len(pairs) < room.height:
-        shown = pairs
+        visible_pairs = pairs
     else:
-        shown = pairs[: max(0, room.height - 2)]
+        visible_pairs = pairs[: max(0, room.height - 2)]
     if paths.family == 6:
         addresses = {name: hsm.address6 or "" for name, hsm in hsms.items()}
     else:
@@ -179,13 +192,13 @@ def target_lines(
     name_width = max(map(len, hsms), default=0)
     address_width = max(7, *map(len, addresses.values()), 0)
     yield ((f" {'HSM':<{name_width + 2}}  AZ  {'Address':<{address_width}}  Test", TextRole.MUTED),)
-    for pair in shown:
-        where = f"  {hsms[pair.hsm].zone[-2:]}  {addresses[pair.hsm]:<{address_width}}  ", TextRole.MUTED
+    for pair in visible_pairs:
+        location = f"  {hsms[pair.hsm].zone[-2:]}  {addresses[pair.hsm]:<{address_width}}  ", TextRole.MUTED
         test_role = TextRole.PLAIN if reachability.answer(pair) else TextRole.MUTED
         test = probe_words(reachability, pair), test_role
-        yield SPACE, sign(marks[pair.hsm]), (f" {pair.hsm:<{name_width}}", TextRole.PLAIN), where, test
-    if rest := pairs[len(shown) :]:
-        yield SPACE, sign(marks[rest[0].hsm]), (f" {counted(len(rest), 'more HSM')}", TextRole.MUTED)
+        yield SPACE, sign(marks[pair.hsm]), (f" {pair.hsm:<{name_width}}", TextRole.PLAIN), location, test
+    if hidden_pairs := pairs[len(visible_pairs) :]:
+        yield SPACE, sign(marks[hidden_pairs[0].hsm]), (f" {counted(len(hidden_pairs), 'more HSM')}", TextRole.MUTED)
 
 
 _EXPOSURE = EXPOSURE._replace(key="e")
@@ -276,6 +289,7 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def _fix_runs_here(self) -> bool:
+        """Whether the fix is a UI command that leads somewhere else, as opposed to a command to copy."""
         action = fix_action(self.selected_fix)
         return action is not None and action.line not in ("", self.noun)
 
@@ -286,7 +300,7 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         if not self._reachability.pairs:
             return ADD_CLIENT, CLIENTS, CLIENT, _EXPOSURE
         commands = []
@@ -300,7 +314,7 @@ class NetScreen(ClusterBaseScreen):
         return *commands, ADD_CLIENT, DESCRIBE, _EXPOSURE, CLIENTS
 
     def body(self) -> ComposeResult:
-        """Lay out the verdict, clients by HSMs, a client's links, one path, its cause and fix, and other paths."""
+        """Lay out the banner, the matrix, the selected client's links, the path, and its cause and fix."""
         self.list_panel.entitle("Clients and HSMs")
         yield from (self.verdict, self.list_panel, self._links_panel, self._path_panel, self._explained)
 
@@ -346,7 +360,7 @@ class NetScreen(ClusterBaseScreen):
         self.read()
 
     def forget(self) -> None:
-        """Drop the paths; the next reading decides whether the probe results still hold."""
+        """Discard the analyzed paths. The probe results stay until the next read shows whether they still apply."""
         self._reachability = Reachability(answers=self._reachability.answers)
         self._at = None
         self._error = None
@@ -370,7 +384,10 @@ class NetScreen(ClusterBaseScreen):
             self._fill()
 
     async def action_fix(self) -> None:
-        """Open hsmctl's own fix of the path, or copy the command where it has none; else go to the next client."""
+        """Open hsmctl's fix for the path, or copy the fix if hsmctl cannot run it.
+
+        If this path needs no fix, select the client that has a problem.
+        """
         problem = self.problem
         selected = self.matrix.current
         if self._fix_runs_here:
@@ -385,7 +402,7 @@ class NetScreen(ClusterBaseScreen):
             await super().action_fix()
 
     def action_client(self, word: str = "") -> None:
-        """Add a client."""
+        """Add a client to this screen only. `word` is an instance, network interface, IP address or range."""
         try:
             checked_client(word)
         except UsageError as error:
@@ -409,7 +426,7 @@ class NetScreen(ClusterBaseScreen):
         self._show_activity("reading")
         try:
             reachability = await read_paths(self.session, self.cluster, self._added_clients)
-            verdicts = set(_verdicts(reachability))
+            verdicts = set(_path_verdicts(reachability))
             answers_still_hold = self._probed_in == self.session.epoch and self._verdicts <= verdicts
             self._verdicts = verdicts
             answers = self._reachability.answers if answers_still_hold else {}
@@ -455,7 +472,7 @@ class NetScreen(ClusterBaseScreen):
         await self.session.read_stored(cluster)
 
     def show(self) -> None:
-        """Show the tests of another view, a plan or a shell, and the signs of new problems."""
+        """Redraw if the stored probe results or the known problems have changed, for example by a test in a shell."""
         if self._past_tests() != self._reachability.past_tests or self.known_problems != self._shown_problems:
             self._fill()
 
@@ -487,9 +504,9 @@ class NetScreen(ClusterBaseScreen):
         columns = client_columns(reachability, self._shown_problems, zones, self._hsm, size.width - 2)
         self.matrix.show(reachability.client_paths, columns)
         self.set_class(not reachability.pairs, "-empty")
-        quiet = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)
+        all_paths_good = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)
         tall = size.height >= 36
-        self.set_class(quiet, "-quiet")
+        self.set_class(all_paths_good, "-quiet")
         hops = max((len(hop_lines(pair.forward, pair.reply)) for pair in reachability.pairs), default=0)
         link_count = min(_MAX_LINKS, max(map(len, reachability.links.values()), default=0))
         self._links_panel.display = bool(link_count) and tall
@@ -500,7 +517,7 @@ class NetScreen(ClusterBaseScreen):
             max_height = size.height // 2 - 2
         else:
             max_height = size.height // 4 - 1
-        self._explained.display = bool(reachability.pairs) and (tall or not quiet)
+        self._explained.display = bool(reachability.pairs) and (tall or not all_paths_good)
         if self._explained.display:
             self._path_panel.styles.height = min(hops + 3, max_height)
         else:
@@ -573,6 +590,6 @@ def _cause_title(reachability: Reachability, fix: str) -> str:
     return "Cause and fix"
 
 
-def _verdicts(reachability: Reachability) -> Iterator[tuple[str, str, str]]:
-    """Return what probe results were compared with; when it changes, they are dropped."""
+def _path_verdicts(reachability: Reachability) -> Iterator[tuple[str, str, str]]:
+    """Return the analyzed verdict of each client and HSM. If one changes, the probe results are discarded."""
     return ((pair.client, pair.hsm, pair.verdict) for pair in reachability.pairs)

@@ -1,1 +1,1 @@
-"""The Overview tab."""
+"""The Overview tab, the first tab of a cluster."""

@@ -1,4 +1,9 @@
-"""The overview's summaries of clients, backups and capacity."""
+"""Builds the Clients, Backups and Capacity panels of a cluster's Overview tab and of the fleet screen.
+
+The input is the cluster's `ClusterStatus`: the findings of `hsmctl status`, and in `facts` the raw values behind them.
+It is None until it has been read. `sign_of` chooses a row's symbol from the `KnownProblems`, so that all screens agree.
+A line is `Spans`, a tuple of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -30,18 +35,19 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
-_DAYS = 10
-_LABEL = 10
+_CALENDAR_DAYS = 10
+_LABEL_WIDTH = 10
 """Width of the name of a limit."""
 _ROOMY = 34
 """Width from which a summary has room for long texts."""
-_NOT_CONNECTED = {Cause.NOT_CONNECTED: "not connected"}
-"""What a client's row says where the brief form of its problem would not do."""
+_STATE_BY_CAUSE = {Cause.NOT_CONNECTED: "not connected"}
+"""Texts that replace a problem's own brief text in a client's row."""
 NOT_READ: list[Spans] = [(SPACE, sign(Mark.UNPROVEN), (" not read", TextRole.MUTED))]
 READING: list[Spans] = [(SPACE, sign(Mark.PENDING), (" reading", TextRole.MUTED))]
 
 
-def _row(mark: Mark | None, name: str, value: str | Spans, width: int) -> Spans:
+def _summary_line(mark: Mark | None, name: str, value: str | Spans, width: int) -> Spans:
+    """Return a line with an optional symbol and a name on the left, and a value on the right."""
     if mark and mark.tone is not Tone.GOOD:
         value_role = role(mark)
     else:
@@ -64,9 +70,9 @@ class ClientRow(NamedTuple):
     name: str
     mark: Mark
     link: str
-    """How it is connected."""
+    """The network link through which the client connects, such as a VPC peering."""
     state: str
-    """Its problem, or to how many HSMs its path is allowed or was tested."""
+    """The client's problem, or how many HSMs it is allowed to reach or has reached in a test."""
 
 
 def client_rows(status: ClusterStatus | None, known: KnownProblems) -> list[ClientRow]:
@@ -75,7 +81,7 @@ def client_rows(status: ClusterStatus | None, known: KnownProblems) -> list[Clie
         return []
     facts = status.facts
     reach = facts.reach.value if isinstance(facts.reach, Ok) else None
-    worst_problems = {problem.client: problem for problem in reversed(status.problems) if _is_of_client(problem)}
+    worst_problems = {problem.client: problem for problem in reversed(status.problems) if _is_client_problem(problem)}
     links = reach.links if reach else {}
     failed_tests = {probe.client: probe for probe in reversed(failed_probes(facts))}
     rows = []
@@ -84,16 +90,17 @@ def client_rows(status: ClusterStatus | None, known: KnownProblems) -> list[Clie
         if reach and (problem is None or problem.path.cut_off_hsms):
             state = _path_state(facts, reach, name)
         else:
-            state = _NOT_CONNECTED.get(worst_problems[name].cause, worst_problems[name].brief)
-        seen = NO_FINDING
+            state = _STATE_BY_CAUSE.get(worst_problems[name].cause, worst_problems[name].brief)
+        test_mark = NO_FINDING
         if problem is None and name in failed_tests:  # the problem is that of the HSM
-            seen = failed_tests[name].verdict.mark
+            test_mark = failed_tests[name].verdict.mark
             state = "test failed"
-        rows.append(ClientRow(name, sign_of(client_subject(name), known, seen), links.get(name, ""), state))
+        rows.append(ClientRow(name, sign_of(client_subject(name), known, test_mark), links.get(name, ""), state))
     return sorted(rows, key=lambda row: rank(row.mark))
 
 
-def _is_of_client(problem: Problem) -> bool:
+def _is_client_problem(problem: Problem) -> bool:
+    """Return whether a problem is about a client. A lost connection that another problem explains is not."""
     return bool(problem.client) and not (problem.follows_from and problem.cause is Cause.NOT_CONNECTED)
 
 
@@ -134,7 +141,7 @@ def no_client_lines(status: ClusterStatus | None) -> list[Spans]:
     return [((says, TextRole.MUTED),)]
 
 
-def backup_lines(status: ClusterStatus | None, known: KnownProblems, now: datetime, room: Size) -> list[Spans]:
+def backup_lines(status: ClusterStatus | None, known_problems: KnownProblems, now: datetime, room: Size) -> list[Spans]:
     """Show the newest backup, how long backups are kept, and on which days one was made."""
     if status is None or status.facts is None:
         return READING
@@ -152,10 +159,10 @@ def backup_lines(status: ClusterStatus | None, known: KnownProblems, now: dateti
         (finding for finding in status.findings if finding.topic is StatusTopic.BACKUP and not finding.about), None
     )
     days = {backup.created.date() for backup in ready if backup.created}
-    last_days = [(now - timedelta(days=back)).date() for back in reversed(range(_DAYS))]
+    last_days = [(now - timedelta(days=back)).date() for back in reversed(range(_CALENDAR_DAYS))]
     gap = " " if room.width >= _ROOMY else ""
     marks: list[Span] = [_day_sign(day, days, gap) for day in last_days]
-    latest_mark = sign_of(lambda problem: problem == finding, known, finding.mark) if finding else None
+    latest_mark = sign_of(lambda problem: problem == finding, known_problems, finding.mark) if finding else None
     if newest:
         latest_age = f"{age(now, newest)} ago"
     else:
@@ -165,9 +172,9 @@ def backup_lines(status: ClusterStatus | None, known: KnownProblems, now: dateti
     else:
         retention = "?"
     if gap:
-        days_label = f"Last {_DAYS} days"
+        days_label = f"Last {_CALENDAR_DAYS} days"
     else:
-        days_label = f"{_DAYS} days"
+        days_label = f"{_CALENDAR_DAYS} days"
     rows: list[tuple[Mark | None, str, str | Spans]] = [
         (latest_mark, "Latest", latest_age),
         _restore_test(status.facts.last_drill, now),
@@ -175,7 +182,7 @@ def backup_lines(status: ClusterStatus | None, known: KnownProblems, now: dateti
         (None, days_label, tuple(marks)),
         (None, "Ready to restore", f"{len(ready):,}"),
     ]
-    return [_row(*row, room.width) for row in rows]
+    return [_summary_line(*row, room.width) for row in rows]
 
 
 def _restore_test(drill: PastDrill | None, now: datetime) -> tuple[Mark | None, str, str]:
@@ -189,9 +196,11 @@ class _Meter(NamedTuple):
     """How much of one limit is used."""
 
     what: str
+    """The name of the limited resource, such as "keys"."""
     part: float | None
-    """None if it is not known."""
+    """The used fraction of the limit; None if it is not known."""
     most: int
+    """The limit."""
     mark: Mark
 
 
@@ -199,12 +208,16 @@ def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *
     """Show the limits of the cluster, and whether it survives the loss of a zone. `roomy` adds the counts."""
     return [
         *(_meter_line(meter, width, roomy=roomy) for meter in _meters(cluster, status)),
-        *_zone_loss(cluster, width),
+        *_zone_loss_lines(cluster, width),
     ]
 
 
 def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> str:
-    """Return why CloudWatch's count of keys is not what the last check or the Keys view listed; empty if it is."""
+    """Return a note that explains why CloudWatch's key count differs from a listing; empty if they agree.
+
+    Args:
+        listed_in_keys: The number of keys that the Keys tab has listed, if it was opened.
+    """
     if status is None or status.facts is None:
         return ""
     meter = next(_meters(status.cluster, status))
@@ -217,27 +230,31 @@ def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> 
 
 
 def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
+    """Yield the usage of keys, sessions, HSMs and users.
+
+    The limit on asymmetric keys replaces that on keys if it has a problem.
+    """
     type_limits = limits(cluster.hsm_type)
     findings = status.findings if status else ()
-    by_subject = {finding.about: finding for finding in findings if finding.topic is StatusTopic.CAPACITY}
-    for what, most in (
+    findings_by_resource = {finding.about: finding for finding in findings if finding.topic is StatusTopic.CAPACITY}
+    for resource, limit in (
         ("keys", type_limits.keys),
         ("sessions", SESSIONS),
         ("HSMs", HSMS),
         ("users", type_limits.users),
     ):
-        finding = by_subject.get(what)
-        asymmetric = by_subject.get("asymmetric keys")
-        if what == "keys" and asymmetric and asymmetric.mark.tone is not Tone.GOOD:
+        finding = findings_by_resource.get(resource)
+        asymmetric = findings_by_resource.get("asymmetric keys")
+        if resource == "keys" and asymmetric and asymmetric.mark.tone is not Tone.GOOD:
             yield _Meter("RSA, EC", asymmetric.measurement.value, type_limits.asymmetric, asymmetric.mark)
             continue
-        part: float | None = None
-        if what == "HSMs":
-            part = len(cluster.hsms) / HSMS
+        used_fraction: float | None = None
+        if resource == "HSMs":
+            used_fraction = len(cluster.hsms) / HSMS
         elif finding:
-            part = finding.measurement.value
+            used_fraction = finding.measurement.value
         mark = finding.mark if finding else NO_FINDING
-        yield _Meter(what, part, most, mark)
+        yield _Meter(resource, used_fraction, limit, mark)
 
 
 def _meter_line(meter: _Meter, width: int, *, roomy: bool) -> Spans:
@@ -249,8 +266,8 @@ def _meter_line(meter: _Meter, width: int, *, roomy: bool) -> Spans:
         figure_width = len(" 100% ")
         percent = "?" if meter.part is None else f"{meter.part:.0%}"
         figure = ((f"{percent:>5}", figure_role),)
-    label = f" {capital(meter.what)}".ljust(_LABEL)
-    bar = gauge(meter.part or 0, max(0, width - _LABEL - figure_width), TextRole.HEADING)
+    label = f" {capital(meter.what)}".ljust(_LABEL_WIDTH)
+    bar = gauge(meter.part or 0, max(0, width - _LABEL_WIDTH - figure_width), TextRole.HEADING)
     return (label, TextRole.PLAIN), *bar, *figure
 
 
@@ -261,7 +278,8 @@ def _used_of_limit(meter: _Meter, figure_role: TextRole) -> Spans:
     return (f"{used:>7}", figure_role), (f" of {meter.most:,}", TextRole.MUTED)
 
 
-def _zone_loss(cluster: Cluster, width: int) -> Iterator[Spans]:
+def _zone_loss_lines(cluster: Cluster, width: int) -> Iterator[Spans]:
+    """Yield how many active HSMs remain if the AZ with the most of them fails."""
     zones = [hsm.zone for hsm in cluster.active_hsms]
     if zones:
         remaining = len(zones) - max(map(zones.count, zones))

@@ -1,4 +1,9 @@
-"""The overview of a cluster: whether all is well, its HSMs by zone, its problems, and summaries of the other tabs."""
+"""The Overview tab of a cluster: its health, HSMs by zone, problems, and summaries of the other tabs.
+
+Most data comes from `self.fleet`, the state that all screens share; only the recent events are read here. The selection
+is in one of three widgets: the zone cards, the problem table (`self.table`) or the client table. Commands act on that
+selection, and the problem panel explains its problem.
+"""
 
 from __future__ import annotations
 
@@ -68,12 +73,12 @@ from hsmctl.status.rules.status import ClusterStatus
 
 _USUAL_DELAY = timedelta(minutes=3)
 """How late CloudWatch's newest value may be before the plot shows that as a gap."""
-_ROOMY = 100
+_MIN_WIDTH_FOR_COUNTS = 100
 """Width from which the capacity is shown in counts."""
 
 
 class OverviewScreen(ClusterBaseScreen):
-    """The first tab. Keys act on what was selected last: an HSM, a problem or a client."""
+    """The first tab. Keyboard commands act on what was selected last: an HSM, a problem or a client."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *REPAIRS, EVIDENCE)
     shows_repairs = True
@@ -117,7 +122,7 @@ class OverviewScreen(ClusterBaseScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         fix = (FIX,) if self.problem else ()
         if needs_initialization(self):
             return *fix, INITIALIZATION, FLEET
@@ -138,12 +143,15 @@ class OverviewScreen(ClusterBaseScreen):
         return ""
 
     def _is_of_selection(self, problem: Problem) -> bool:
-        """Return whether it is a problem of the selected HSM or client; any, if the selection is in their list."""
-        parts = (problem, *problem.consequences)
+        """Return whether a problem, or one of its consequences, concerns the selected HSM or client.
+
+        If neither is selected, every problem does.
+        """
+        related_problems = (problem, *problem.consequences)
         if self._part is self._zones:
-            return any(self._selected_hsm in (*part.hsms, *part.path.cut_off_hsms) for part in parts)
+            return any(self._selected_hsm in (*part.hsms, *part.path.cut_off_hsms) for part in related_problems)
         if self._part is self._clients:
-            return any(part.client and part.client == self._selected_client for part in parts)
+            return any(part.client and part.client == self._selected_client for part in related_problems)
         return True
 
     @property
@@ -152,7 +160,7 @@ class OverviewScreen(ClusterBaseScreen):
 
     @property
     def _is_roomy(self) -> bool:
-        return self.app.size.width >= _ROOMY
+        return self.app.size.width >= _MIN_WIDTH_FOR_COUNTS
 
     def body(self) -> ComposeResult:
         """Lay out the verdict, zones, problems, summaries, events and sessions."""
@@ -166,7 +174,7 @@ class OverviewScreen(ClusterBaseScreen):
             yield self._sessions
 
     def on_mount(self) -> None:
-        """Read the events as well."""
+        """Also start reading the recent events."""
         super().on_mount()
         self.reload()
 
@@ -273,13 +281,13 @@ class OverviewScreen(ClusterBaseScreen):
     def _below_zones(self) -> None:
         self._focus_next((self.table, self._clients))
 
-    def _focus_next(self, parts: Sequence[Widget]) -> None:
-        """Move the selection to the first of these parts that has something to select."""
-        for part in parts:
-            is_empty = isinstance(part, Table) and not part.counts[0]
-            if part.focusable and not is_empty and part is not self.focused:
-                self.set_focus(part)
-                self._select_part(part)
+    def _focus_next(self, widgets: Sequence[Widget]) -> None:
+        """Move the selection to the first of these widgets that has something to select and is not focused."""
+        for widget in widgets:
+            is_empty = isinstance(widget, Table) and not widget.counts[0]
+            if widget.focusable and not is_empty and widget is not self.focused:
+                self.set_focus(widget)
+                self._select_part(widget)
                 return
 
     @on(DescendantFocus)
@@ -287,10 +295,10 @@ class OverviewScreen(ClusterBaseScreen):
         if self.focused in (self._zones, self.table, self._clients):
             self._select_part(self.focused)
 
-    def _select_part(self, part: Widget | None) -> None:
-        if part is not self._part:
-            self._part = part
-            self._zones.show_selection(shown=part is self._zones)
+    def _select_part(self, widget: Widget | None) -> None:
+        if widget is not self._part:
+            self._part = widget
+            self._zones.show_selection(shown=widget is self._zones)
             self._selection_moved()
 
     @on(HsmClicked)
@@ -307,7 +315,10 @@ class OverviewScreen(ClusterBaseScreen):
 
     @on(Table.Moved, "#clients")
     def _client_shown(self) -> None:
-        """Follow the selected client. The table reports it after a refresh too, which must not move the cursor."""
+        """React if another client was selected.
+
+        The table also posts `Moved` after a refresh, which must not move the cursor.
+        """
         if self._selected_client != self._explained_client:
             self._selection_moved()
 
@@ -322,7 +333,7 @@ class OverviewScreen(ClusterBaseScreen):
         self.update_header()
 
     def _problem_keys(self, problem: Problem, width: int) -> Spans:
-        """Offer only keys that act on this problem."""
+        """Return the keyboard hints for a problem. Enter is left out while it would open an HSM or a client."""
         return problem_keys(problem, width, opens=not (self._selected_hsm or self._selected_client))
 
     @on(ScreenResume)
@@ -331,7 +342,7 @@ class OverviewScreen(ClusterBaseScreen):
         self._capacity_panel.note(note if self._is_roomy else "")  # a narrow panel shows no count
 
     def _show_finished_repair(self) -> None:
-        """Show how a repair has ended; with its rows if problems and a small screen leave room for them."""
+        """Show the result of a finished repair. Its steps are listed only on a tall screen without problems."""
         repair = self.finished_repair
         self._repair_panel.display = repair is not None
         if repair is None:
@@ -344,6 +355,7 @@ class OverviewScreen(ClusterBaseScreen):
         self._repair.draw(partial(finished_repair_lines, repair))
 
     def _show_zones(self) -> None:
+        """Draw the zone cards in the height that the other panels leave."""
         size = self.app.size
         tall = size.height >= 36
         other_panels_height = 22 if tall else 14
@@ -356,6 +368,7 @@ class OverviewScreen(ClusterBaseScreen):
         self._zones.show(figures_by_zone(self.cluster, self.fleet), room)
 
     def _verdict(self, room: Size) -> list[Spans]:
+        """Return the banner, followed by a line with a symbol for each area of the cluster's health."""
         cluster = self.cluster
         note = " · ".join(filter(None, (cluster.cluster_id, cluster.hsm_type, cluster.mode.replace("_", "-"))))
         areas: list[Span] = [SPACE]
@@ -386,18 +399,18 @@ class OverviewScreen(ClusterBaseScreen):
         return READING
 
     def _show_sessions(self) -> None:
-        """Plot the sum of the minutes for which every HSM with values has one."""
+        """Plot the total of sessions. Minutes in which some HSM has no value are left out, to avoid false dips."""
         facts = self._status.facts if self._status else None
         series = []
         if facts and isinstance(facts.sessions, Ok):
             series = list(facts.sessions.value.values())
         sums = Counter[datetime]()
         hsm_counts = Counter[datetime]()
-        for sample in (sample for of_hsm in series for sample in of_hsm):
+        for sample in (sample for hsm_samples in series for sample in hsm_samples):
             sums[sample.at] += int(sample.value)
             hsm_counts[sample.at] += 1
         most_hsms = max(hsm_counts.values(), default=0)
-        samples = [Sample(at, sums[at]) for at in sorted(sums) if hsm_counts[at] == most_hsms]
+        samples = [Sample(minute, sums[minute]) for minute in sorted(sums) if hsm_counts[minute] == most_hsms]
         until = facts.at if facts else self.session.connection.clock.now()
         since = until
         if samples:

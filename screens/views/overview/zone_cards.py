@@ -1,4 +1,9 @@
-"""A card for each Availability Zone with its HSMs: tiles, lines or signs, as the room allows. One can be selected."""
+"""The Overview tab's row of cards, one for each Availability Zone, in which an HSM can be selected.
+
+Depending on the room, a card shows each HSM as a *tile* (a widget of three lines), as one line, or only as a status
+symbol, called a *sign*. `ZoneCards.show` takes the `HsmFigures` (state and counts) of each zone and chooses the form.
+Selections and clicks reach the screen as messages.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +26,11 @@ from textual.message import Message
 from hsmctl.base.marks import Tone
 from hsmctl.base.text_format import counted
 
-_TILE = Size(34, 4)
-"""Least size of a tile with the space below it."""
-_LINE = 24
+_MIN_TILE_SIZE = Size(34, 4)
+"""The minimum size of a tile, including the blank line below it."""
+_MIN_LINE_WIDTH = 24
 """Least width of an HSM's line."""
-_SIGN = 2
+_SIGN_WIDTH = 2
 
 
 class HsmClicked(Message):
@@ -47,7 +52,7 @@ class HsmTile(Detail):
         super().__init__()
 
     def show_hsm(self, hsm: HsmFigures, *, selected: bool) -> None:
-        """Show these figures."""
+        """Draw an HSM, with a tinted background if it has a problem."""
         if self._shown_hsm == (hsm, selected):
             return
         self._shown_hsm = hsm, selected
@@ -62,7 +67,7 @@ class HsmTile(Detail):
         self.draw(lambda room: _tile_lines(hsm, room.width - 1, selected=selected))
 
     def on_click(self, event: events.Click) -> None:
-        """Say which HSM was clicked."""
+        """Post `HsmClicked` for this HSM."""
         if self._shown_hsm:
             self.post_message(HsmClicked(self._shown_hsm[0].hsm_id, event))
 
@@ -85,24 +90,27 @@ class HsmLines(Detail):
         self._selected = ""
 
     def show_hsms(self, hsms: Sequence[HsmFigures], selected: str) -> None:
-        """Show these HSMs."""
+        """Draw the HSMs. `selected` is the id of the one to highlight, or empty."""
         self._hsms = hsms
         self._selected = selected
         self.draw(self._drawn)
 
     @property
     def columns(self) -> list[list[str]]:
-        """The ids of the HSMs as they stand side by side."""
-        places: dict[str, int] = {}
-        for row in _rows(self._hsms, self.size, ""):
+        """The HSM ids in each column of the current layout, for moving with the arrow keys."""
+        column_by_hsm: dict[str, int] = {}
+        for row in _lay_out_cells(self._hsms, self.size, ""):
             for column, cell in enumerate(row):
-                places.setdefault(cell.hsm_id, column)
-        return [[name for name in places if places[name] == column] for column in sorted(set(places.values()))]
+                column_by_hsm.setdefault(cell.hsm_id, column)
+        return [
+            [name for name in column_by_hsm if column_by_hsm[name] == column]
+            for column in sorted(set(column_by_hsm.values()))
+        ]
 
     def on_click(self, event: events.Click) -> None:
-        """Say which HSM was clicked."""
+        """Post `HsmClicked` for the HSM under the pointer."""
         end = 0
-        for row in _rows(self._hsms, self.size, self._selected)[event.y : event.y + 1]:
+        for row in _lay_out_cells(self._hsms, self.size, self._selected)[event.y : event.y + 1]:
             for cell in row:
                 end += sum(len(text) for text, _ in cell.spans)
                 if event.x < end:
@@ -112,7 +120,10 @@ class HsmLines(Detail):
     def _drawn(self, room: Size) -> list[Spans]:
         if not self._hsms:
             return [((" No HSM", TextRole.MUTED),)]
-        return [tuple(span for cell in row for span in cell.spans) for row in _rows(self._hsms, room, self._selected)]
+        return [
+            tuple(span for cell in row for span in cell.spans)
+            for row in _lay_out_cells(self._hsms, room, self._selected)
+        ]
 
 
 class ZoneCards(Area, can_focus=True):
@@ -153,7 +164,7 @@ class ZoneCards(Area, can_focus=True):
         return next((hsm.hsm_id for hsm in self.hsms if hsm.hsm_id == self._selected), "")
 
     def allow_focus(self) -> bool:
-        """Only if there is an HSM to select."""
+        """Allow the focus only if there is an HSM to select."""
         return any(self._zones.values())
 
     def select(self, hsm_id: str) -> None:
@@ -163,7 +174,7 @@ class ZoneCards(Area, can_focus=True):
         self.post_message(self.Moved())
 
     def show_selection(self, *, shown: bool) -> None:
-        """Show which HSM is selected, at first the worst; or stop showing it."""
+        """Turn the highlight of the selected HSM on or off. At first, an HSM with a problem is preferred."""
         self._shows_selection = shown
         if shown and self.hsms:
             self.select(self.selected or min(self.hsms, key=lambda hsm: not hsm.is_troubled).hsm_id)
@@ -171,30 +182,34 @@ class ZoneCards(Area, can_focus=True):
             self._fill()
 
     def show(self, zones: Mapping[str, Sequence[HsmFigures]], room: Size) -> None:
-        """Show the HSMs in at most this room."""
+        """Show the HSMs of each zone within `room`: as tiles if they fit, else as lines or signs."""
         if (zones, room) == (self._zones, self._room):
             return
         self._room = room
         width = room.width // max(1, len(zones)) - 4
         most_hsms = max((len(hsms) for hsms in zones.values()), default=0)
-        tile_counts = range(1, width // _TILE.width + 1)
-        fitting = (count for count in tile_counts if ceil(most_hsms / count) * _TILE.height < room.height)
-        across = min(max(fitting, default=0), most_hsms)
-        inside = Size(width + 1, room.height - 2)
+        tile_counts = range(1, width // _MIN_TILE_SIZE.width + 1)
+        fitting_counts = (
+            count for count in tile_counts if ceil(most_hsms / count) * _MIN_TILE_SIZE.height < room.height
+        )
+        tiles_per_row = min(max(fitting_counts, default=0), most_hsms)
+        card_size = Size(width + 1, room.height - 2)
         # Selecting an HSM that is only a sign adds its line, and must not change the height.
-        height = max((len(_rows(hsms, inside, hsms[-1].hsm_id)) for hsms in zones.values() if hsms), default=1)
-        if across:
-            height = ceil(most_hsms / across) * _TILE.height - 1
+        height = max(
+            (len(_lay_out_cells(hsms, card_size, hsms[-1].hsm_id)) for hsms in zones.values() if hsms), default=1
+        )
+        if tiles_per_row:
+            height = ceil(most_hsms / tiles_per_row) * _MIN_TILE_SIZE.height - 1
         self._zones = zones
-        self._across = across
+        self._across = tiles_per_row
         self._height = height
         if zones:
             self.styles.height = height + 2
         else:
             self.styles.height = 0
         # Tiles are widgets, so their number is part of the shape; lines are only drawn.
-        shape: tuple[object, ...] = (across, *self._zones)
-        if across:
+        shape: tuple[object, ...] = (tiles_per_row, *self._zones)
+        if tiles_per_row:
             shape += tuple(map(len, zones.values()))
         if shape != self._shape:
             self._shape = shape
@@ -217,7 +232,7 @@ class ZoneCards(Area, can_focus=True):
         self.select(names[max(0, min(len(names) - 1, row))])
 
     def compose(self) -> ComposeResult:
-        """A panel for each zone."""
+        """Yield a panel for each zone."""
         for zone, hsms in self._zones.items():
             if self._across and hsms:
                 tiles = Area(*(HsmTile() for _ in hsms), classes="tiles")
@@ -252,7 +267,7 @@ class ZoneCards(Area, can_focus=True):
                     panel.note(counted(len(hsms), "HSM"))
 
 
-def _count(number: float | None, noun: str = "") -> str:
+def _count_text(number: float | None, noun: str = "") -> str:
     if number is None:
         return f"? {noun}s".removesuffix(" s")
     if noun:
@@ -260,13 +275,13 @@ def _count(number: float | None, noun: str = "") -> str:
     return f"{number:,}"
 
 
-def _name(hsm: HsmFigures, name_role: TextRole, *, selected: bool) -> Spans:
+def _name_spans(hsm: HsmFigures, name_role: TextRole, *, selected: bool) -> Spans:
     if selected:
         name_role = TextRole.PRIMARY_CHIP
     return SPACE, sign(hsm.mark), SPACE, (hsm.hsm_id, name_role)
 
 
-def _state(hsm: HsmFigures) -> Span:
+def _state_span(hsm: HsmFigures) -> Span:
     if hsm.is_troubled:
         state_role = role(hsm.mark)
     elif hsm.state == "active":
@@ -281,28 +296,37 @@ def _state(hsm: HsmFigures) -> Span:
 
 
 def _tile_lines(hsm: HsmFigures, width: int, *, selected: bool) -> list[Spans]:
-    """The id, the state, and the figures."""
-    keys = (f"   {_count(hsm.keys, 'key')}", TextRole.BAD if hsm.behind else TextRole.PLAIN)
-    sessions = ((_count(hsm.sessions, "session"), TextRole.MUTED),)
-    users = ((_count(hsm.users, "user"), TextRole.MUTED),)
-    state = ("   ", TextRole.PLAIN), _state(hsm)
-    return [_name(hsm, TextRole.STRONG, selected=selected), apart(state, sessions, width), apart((keys,), users, width)]
+    """Return a tile's three lines: the HSM's id, its state and sessions, and its keys and users."""
+    keys = (f"   {_count_text(hsm.keys, 'key')}", TextRole.BAD if hsm.behind else TextRole.PLAIN)
+    sessions = ((_count_text(hsm.sessions, "session"), TextRole.MUTED),)
+    users = ((_count_text(hsm.users, "user"), TextRole.MUTED),)
+    state = ("   ", TextRole.PLAIN), _state_span(hsm)
+    return [
+        _name_spans(hsm, TextRole.STRONG, selected=selected),
+        apart(state, sessions, width),
+        apart((keys,), users, width),
+    ]
 
 
-def _rows(hsms: Sequence[HsmFigures], room: Size, selected: str) -> list[list[_Cell]]:
-    """A line for each HSM, in several columns if they fit; else a sign for each, and the lines of a few."""
+def _lay_out_cells(hsms: Sequence[HsmFigures], room: Size, selected: str) -> list[list[_Cell]]:
+    """Arrange a zone's HSMs in rows of cells: a line for each HSM, in several columns if necessary.
+
+    If that does not fit, each HSM is only a sign, followed by lines for the selected HSM and those with problems.
+    """
     height = max(1, room.height)
-    for across in range(1, max(1, room.width // _LINE) + 1):
-        cells = [cell for hsm in hsms for cell in _cells(hsm, room.width // across, selected)]
-        rows = ceil(len(cells) / across)
+    for column_count in range(1, max(1, room.width // _MIN_LINE_WIDTH) + 1):
+        cells = [cell for hsm in hsms for cell in _line_cells(hsm, room.width // column_count, selected)]
+        rows = ceil(len(cells) / column_count)
         if rows <= height:
             return [cells[row::rows] for row in range(rows)]
-    per_line = max(1, room.width // _SIGN)
+    per_line = max(1, room.width // _SIGN_WIDTH)
     signs = [_sign_cell(hsm, selected) for hsm in hsms]
     sign_rows = [signs[start : start + per_line] for start in range(0, len(signs), per_line)]
-    named = [hsm for hsm in hsms if hsm.hsm_id == selected]
-    named += [hsm for hsm in hsms if hsm.is_troubled and hsm.hsm_id != selected]
-    return [*sign_rows, *([cell] for hsm in named for cell in _cells(hsm, room.width, selected))][:height]
+    hsms_with_lines = [hsm for hsm in hsms if hsm.hsm_id == selected]
+    hsms_with_lines += [hsm for hsm in hsms if hsm.is_troubled and hsm.hsm_id != selected]
+    return [*sign_rows, *([cell] for hsm in hsms_with_lines for cell in _line_cells(hsm, room.width, selected))][
+        :height
+    ]
 
 
 def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
@@ -311,15 +335,15 @@ def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
     return _Cell(hsm.hsm_id, (SPACE, sign(hsm.mark)))
 
 
-def _cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
-    """The line of an HSM. Its problem stands beside its id if there is room, or else below it."""
-    trouble_role = role(hsm.mark) if hsm.is_troubled else None
-    name = _name(hsm, trouble_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
-    keys = ((_count(hsm.keys), trouble_role or TextRole.MUTED),)
-    with_state = (*name, SPACE, SPACE, _state(hsm))
+def _line_cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
+    """Return the line of an HSM. Its problem goes beside its id if there is room, or else on a second line."""
+    problem_role = role(hsm.mark) if hsm.is_troubled else None
+    name = _name_spans(hsm, problem_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
+    keys = ((_count_text(hsm.keys), problem_role or TextRole.MUTED),)
+    with_state = (*name, SPACE, SPACE, _state_span(hsm))
     if hsm.state != "active" and sum(len(text) for text, _ in (*with_state, SPACE, *keys)) <= width:
         return [_Cell(hsm.hsm_id, apart(with_state, keys, width))]
     cells = [_Cell(hsm.hsm_id, apart(name, keys, width))]
     if hsm.is_troubled:
-        cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((("   ", TextRole.PLAIN), _state(hsm)), width))))
+        cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((("   ", TextRole.PLAIN), _state_span(hsm)), width))))
     return cells
