@@ -356,16 +356,19 @@ def test_import_a_key_into_kms(tmp_path, softhsm):
     reader_with_token(with_kms(tmp_path), tmp_path, softhsm).follow()
 
 
-@compares_output("integrations", "Integrations")
-def test_set_up_a_web_server(tmp_path, softhsm):
+@compares_output("integrations", "Integrations", "Existing sites", "Oracle TDE")
+def test_set_up_servers(tmp_path, softhsm):
     reader = reader_with_token(ordinary(tmp_path), tmp_path, softhsm)
     reader.world.more_outside = {ServiceHosts: MemoryServiceHost()}
     reader.world.clients.components += ("openssl-provider",)
     reader.type("hsmctl key generate EC --label ca --for ca")
     reader.type("hsmctl key selfsign ca --subject CN=CA --ca --days 3650 --out ca.crt")
     reader.type("hsmctl key cert import ca.crt --key ca")
-    # cloudhsm-cli in memory does not see the token, so the server's key exists beforehand, and is reported by hand.
-    reader.type("hsmctl key generate EC --label web-ec --for tls --id 01")
-    attributes = {"class": "private-key", "id": "0x01", "label": "web-ec"}
-    reader.world.consoles.cluster.other_keys = (ReportedKey(reference="0x01", coverage="full", attributes=attributes),)
+    # cloudhsm-cli in memory does not see the token, so the servers' keys exist beforehand, and are reported by hand.
+    for label, key_id in (("web-ec", "01"), ("shop-ec", "02")):
+        reader.type(f"hsmctl key generate EC --label {label} --for tls --id {key_id}")
+        attributes = {"class": "private-key", "id": f"0x{key_id}", "label": label}
+        report = ReportedKey(reference=f"0x{key_id}", coverage="full", attributes=attributes)
+        reader.world.consoles.cluster.other_keys += (report,)
+    reader.replacements["db1"] = "app1"
     reader.follow()
