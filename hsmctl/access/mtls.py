@@ -256,17 +256,16 @@ class MutualTls(AdminPlans):
             raise UsageError(
                 f"--admin {access.admin}", "only the user admin can change mTLS enforcement", "--admin admin"
             )
-        title = f"mTLS enforcement: {level}"
         inputs = EnforcementInputs(level=level)
         if level is not MtlsEnforcement.CLUSTER:
             says = "allow connections without a client certificate"
             step = access.step(AccessAction.SET_ENFORCEMENT, says, Effect.CHANGE, inputs)
-            return self._plan(cluster, access, title, (step,), _EFFECTS)
+            return self._plan(cluster, access, "stop enforcing mutual TLS", (step,), _EFFECTS)
         step = access.step(AccessAction.SET_ENFORCEMENT, "require a client certificate", Effect.DESTROY, inputs)
         step = replace(step, undone_by="mtls release")
         enforcement_checks = [self._enforcement_check(key, cluster, access) for key in _ENFORCEMENT_CHECKS]
         warnings = ("connections without a client certificate are dropped immediately",)
-        plan = self._plan(cluster, access, title, (step,), _EFFECTS, warnings)
+        plan = self._plan(cluster, access, "enforce mutual TLS", (step,), _EFFECTS, warnings)
         host_checks: tuple[Precondition, ...] = ()
         if anchors := tuple(anchor.certificate for anchor in self._anchors(cluster, access.host)):
             host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
