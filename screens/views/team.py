@@ -1,4 +1,9 @@
-"""The shared state of a team: who holds which lock, and whether the bucket can be used."""
+"""The screen of a team's shared state: who holds which lock, and whether the S3 bucket can be used.
+
+If a context sets `state`, its locks, holds (marks that block deletions) and journals are kept in S3, so that operators
+on several machines do not change a cluster at the same time. This screen shows what `hsmctl team status` reads, and
+offers the forms that break a lock or work offline.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +57,7 @@ class TeamScreen(BaseScreen):
     reload_seconds = 15.0
     has_verdict = True
     own: OwnData[Sequence[TeamLock]]
+    """Reads the shared state in the background, and fills the table and the banner with its locks."""
 
     def __init__(self, session: ContextSession) -> None:
         self._status: TeamStatus | None = None
@@ -72,7 +78,7 @@ class TeamScreen(BaseScreen):
         return "Shared state"
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Return the selected lock."""
+        """Fill in the selected lock as the form's target."""
         if self.selected_id and form.field("target"):
             return {"target": (self.selected_id,)}
         return {}
@@ -140,7 +146,7 @@ class TeamScreen(BaseScreen):
     def _columns(self) -> tuple[TableColumn[TeamLock], ...]:
         return (
             TableColumn(heading=("LOCK",), text=lambda lock: lock.target, role=TextRole.STRONG, width=21),
-            TableColumn(heading=("STATE",), text=_state, draw=_drawn_state, width=10),
+            TableColumn(heading=("STATE",), text=_state, draw=_state_cell, width=10),
             TableColumn(heading=("OWNER",), text=lambda lock: lock.owner, width=12),
             TableColumn(heading=("MACHINE",), text=lambda lock: lock.machine, width=16, grows=True),
             TableColumn(
@@ -157,6 +163,6 @@ def _state(lock: TeamLock) -> str:
     return "expired" if lock.expired else "held"
 
 
-def _drawn_state(lock: TeamLock) -> Spans:
+def _state_cell(lock: TeamLock) -> Spans:
     mark = Mark.ATTENTION if lock.expired else Mark.PENDING
     return sign(mark), (f" {_state(lock)}", TextRole.PLAIN)

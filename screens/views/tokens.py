@@ -1,4 +1,9 @@
-"""The PKCS#11 tokens of the contexts shown: whether each answers, and the way to its keys."""
+"""The screen that lists the PKCS#11 tokens of the open contexts and whether each can be reached.
+
+A `ShownToken` is a token's entry in the configuration together with its context's session. Each token is read in the
+background, which logs in and yields `TokenFacts` such as its model and serial. A token whose PIN must be typed is not
+read until the user opens its keys.
+"""
 
 from __future__ import annotations
 
@@ -103,14 +108,14 @@ class TokensScreen(OverallScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         if self.token is None:
             return ()
         return OPEN._replace(label="keys"), _COMPARE_ALL, _MECHANISMS, _TEST, DESCRIBE, FILTER
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Reload unasked, unless a login was refused."""
+        """Whether to reload periodically. A refused login stops that."""
         return not any(isinstance(error, Denied) for error in self.read_errors)
 
     def on_screen_resume(self) -> None:
@@ -164,15 +169,17 @@ class TokensScreen(OverallScreen):
         return super().form_values(form)
 
     def _read(self, token: ShownToken) -> None:
+        """Start reading a token in the background, unless its PIN would have to be typed."""
         if not self._reader.needs_typing(token):
             self._facts.read(token.identity, partial(self._reader.read, token))
 
     def _status(self, token: ShownToken) -> tuple[Mark, str]:
+        """Return a token's symbol and status text. A read error comes first, then the result of a comparison."""
         outcome = self._facts.outcomes.get(token.identity)
         if isinstance(outcome, Failed):
             return Mark.UNREADABLE, f"UNKNOWN: {outcome.error.why}"
-        if compared := token_status(token):
-            return compared
+        if comparison_status := token_status(token):
+            return comparison_status
         if outcome:
             return Mark.REPORTED, "logged in"
         if token.identity in self._facts.awaited:
@@ -207,9 +214,9 @@ class TokensScreen(OverallScreen):
             columns.append(TableColumn(heading=("CONTEXT",), text=lambda token: token.identity[0], width=8, grows=True))
         columns.append(TableColumn(heading=("MODEL",), text=model, width=10, grows=True))
         columns.append(TableColumn(heading=("SERIAL",), text=serial, role=TextRole.MUTED, width=16, from_width=100))
-        columns.append(TableColumn(heading=("HOST",), text=_host, width=8, grows=True))
+        columns.append(TableColumn(heading=("HOST",), text=_host_name, width=8, grows=True))
         if any(token.entry.cluster for token in sessions.tokens):
-            columns.append(TableColumn(heading=("CLUSTER",), text=_cluster, width=10, grows=True))
+            columns.append(TableColumn(heading=("CLUSTER",), text=_cluster_name, width=10, grows=True))
         columns.append(
             TableColumn(
                 heading=("STATUS",), text=lambda token: self._status(token)[1], draw=status, width=20, fills=True
@@ -253,11 +260,11 @@ class TokensScreen(OverallScreen):
         return [*lines, keycap("enter", "Open its keys")]
 
 
-def _host(token: ShownToken) -> str:
+def _host_name(token: ShownToken) -> str:
     return token.entry.host or "this machine"
 
 
-def _cluster(token: ShownToken) -> str:
+def _cluster_name(token: ShownToken) -> str:
     if token.cluster:
         return token.cluster.name or token.cluster.cluster_id
     return token.entry.cluster or "–"
@@ -274,7 +281,7 @@ def _reported_facts(facts: TokenFacts) -> Iterator[Fact]:
 def _configured_facts(token: ShownToken) -> Iterator[Fact]:
     entry = token.entry
     yield "Module", entry.module
-    yield "Host", _host(token)
+    yield "Host", _host_name(token)
     yield "Cluster", entry.cluster
     yield "User", entry.user
     yield "Site", entry.site

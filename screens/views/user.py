@@ -1,4 +1,10 @@
-"""The users of a cluster on every HSM that a client host reaches, and its quorum."""
+"""The Users tab: a cluster's HSM users, whether each is the same on every HSM, and the quorum settings.
+
+The data comes from `cloudhsm-cli` on a client host. With *quorum* (M of N), an action needs the signatures of several
+*approvers*, admins who have registered a signing key. A *quorum token* is the HSM's record of such a request, and an
+`ApprovalBundle` is the file in which hsmctl collects the signatures. A user's `troubles` are its defects, such as being
+locked or missing on an HSM.
+"""
 
 from __future__ import annotations
 
@@ -94,20 +100,25 @@ def _first_step(approvers: Sequence[str]) -> tuple[str, TextRole]:
 
 
 def token_lines(tokens: Sequence[QuorumToken] | None, read_at: datetime, now: datetime) -> Iterator[Spans]:
-    """Show each open token: its purpose, its approvals, and the time left."""
+    """Yield each open quorum token with its purpose, approvals and remaining time.
+
+    Args:
+        tokens: None if the cluster does not list them.
+        read_at: When the tokens were read; their lifetime counts from then.
+    """
     if tokens is None:
         yield (" Open              ", TextRole.MUTED), ("not listed by the cluster", TextRole.MUTED)
     for token in tokens or ():
         if token.seconds is not None:
-            life = timedelta(seconds=token.seconds)
+            lifetime = timedelta(seconds=token.seconds)
         else:
-            life = TOKEN_LIFE
+            lifetime = TOKEN_LIFE
         words = f" {token.service} for {token.user}  {approval_dots(token.approvals or 0, token.required or 0)}  "
         yield (
             (" Open              ", TextRole.MUTED),
             sign(Mark.PENDING),
             (words, TextRole.PLAIN),
-            time_left_span(read_at + life - now),
+            time_left_span(read_at + lifetime - now),
         )
 
 
@@ -165,7 +176,7 @@ _ABOUT_SELECTED_USER = {("user", verb) for verb in ("change-password", "unlock",
     ("quorum", "register"),
 }
 """Commands about the selected user."""
-_TROUBLES = {
+_DEFECT_TEXTS = {
     Trouble.ROLE: ("role differs", "Has another role on some HSMs, so logins can fail."),
     Trouble.COVERAGE: ("not on every HSM", "Logins fail on the HSMs that lack this user. Users are not synchronized."),
     Trouble.LOCKED: ("locked", "Cannot log in until an admin sets a new password."),
@@ -174,7 +185,7 @@ _TROUBLES = {
     Trouble.QUORUM: ("approver key differs", "Approvals can fail until this admin registers again."),
     Trouble.UNKNOWN: ("state unknown", "cloudhsm-cli did not report its role, lock or coverage."),
 }
-"""Each problem in a few words, and its effect."""
+"""For each defect of a user, a short name and a sentence about its effect."""
 _USER_OPCODES = frozenset(
     {
         "CN_LOGIN",
@@ -186,8 +197,8 @@ _USER_OPCODES = frozenset(
         "CN_APPROVE_TOKEN",
     }
 )
-_TITLE = 44
-_ROLES = {
+_EVENT_TITLE_WIDTH = 44
+_ROLE_DESCRIPTIONS = {
     "admin": "Creates users and sets passwords and quorum values. Cannot use keys.",
     "crypto-user": "Creates, uses and shares keys. Cannot manage users.",
     "unactivated-admin": "Becomes the first admin when the cluster is activated.",
@@ -202,6 +213,7 @@ class UserListing:
     quorum: QuorumState
     at: datetime
     epoch: int
+    """The session's epoch when the read began. If it differs now, a change has outdated the listing."""
 
 
 class UserScreen(ClusterBaseScreen):
@@ -210,6 +222,7 @@ class UserScreen(ClusterBaseScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_USER_COMMANDS, CHECK)
     reload_seconds = 120.0
     own: OwnData[UserListing]
+    """Reads the users and the quorum in the background, and fills the banner with the result."""
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._bundle_path = ""
@@ -229,12 +242,12 @@ class UserScreen(ClusterBaseScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Reload unasked, unless a login was refused or a password was not entered."""
+        """Whether to reload periodically. A refused login or a missing password stops that."""
         return not isinstance(self.own.error, Denied | UsageError)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         commands = (CREATE, DELETE, DESCRIBE, FILTER)
         if self.selected_fix:
             return FIX, *commands
@@ -266,7 +279,7 @@ class UserScreen(ClusterBaseScreen):
         yield Panel("Logins and changes of users, last 24 h (UTC)", self._activity, note="audit log", id="activity")
 
     def show(self) -> None:
-        """Give the users the signs of their problems."""
+        """Redraw the table, because a user's symbol depends on the known problems."""
         self.users.redraw()
 
     def _problem_of(self, user: HsmUser) -> Problem | None:
@@ -319,6 +332,7 @@ class UserScreen(ClusterBaseScreen):
         self.reload()
 
     async def _ask(self) -> UserListing:
+        """Read the approval file if one is open, then the users, and then the quorum. The users are shown at once."""
         connection = self.session.connection
         cluster = self.cluster
         epoch = self.session.epoch
@@ -358,8 +372,8 @@ class UserScreen(ClusterBaseScreen):
         if user is None:
             return []
         lines: list[Spans] = []
-        for index, trouble in enumerate(user.troubles):
-            brief, effect = _TROUBLES[trouble]
+        for index, defect in enumerate(user.troubles):
+            brief, effect = _DEFECT_TEXTS[defect]
             fix = ""
             if index == 0:
                 fix = fix_title(self.selected_fix)
@@ -387,9 +401,9 @@ class UserScreen(ClusterBaseScreen):
 
 def _users_verdict(users: Users) -> tuple[Mark, str, str]:
     mark = users.mark
-    if troubled_users := [user for user in users.users if not user.healthy]:
+    if unhealthy_users := [user for user in users.users if not user.healthy]:
         word = "failed" if mark is Mark.BAD else "unknown"
-        return mark, word, f"{counted(len(troubled_users), 'user')} with problems"
+        return mark, word, f"{counted(len(unhealthy_users), 'user')} with problems"
     if mark is Mark.PARTIAL:
         return mark, "incomplete", "The users agree on the connected HSMs"
     return mark, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
@@ -413,7 +427,7 @@ def _activity_lines(timeline: Timeline, room: Size) -> Iterator[Spans]:
         times = ""
         if older:
             times = f" ({len(older) + 1:,} times)"
-        what = f" {title}{times}".ljust(_TITLE), TextRole.PLAIN
+        what = f" {title}{times}".ljust(_EVENT_TITLE_WIDTH), TextRole.PLAIN
         if mark:
             bullet = sign(mark)
         else:
@@ -434,7 +448,7 @@ def _facts(user: HsmUser) -> Iterator[Fact]:
     if user.name == APPLIANCE:
         yield "Role", "Belongs to CloudHSM, which synchronizes keys with it."
     else:
-        yield "Role", _ROLES.get(user.role, user.role)
+        yield "Role", _ROLE_DESCRIPTIONS.get(user.role, user.role)
     yield "Locked", _locked_cell(user)
     yield "MFA", user.mfa or "off"
     yield "Approver", user.quorum or "no"
@@ -447,8 +461,8 @@ def _locked_cell(user: HsmUser) -> str:
     return {"false": "no", "true": "yes"}.get(user.locked, user.locked)
 
 
-def _status(user: HsmUser) -> str:
-    return ", ".join(_TROUBLES[trouble][0] for trouble in user.troubles)
+def _defects_text(user: HsmUser) -> str:
+    return ", ".join(_DEFECT_TEXTS[defect][0] for defect in user.troubles)
 
 
 _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
@@ -457,7 +471,7 @@ _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
     TableColumn(heading=("QUORUM",), text=lambda user: user.quorum or "–", width=8, grows=True, from_width=94),
     TableColumn(heading=("LOCKED",), text=_locked_cell, width=6, grows=True, from_width=94),
     TableColumn(heading=("COVERAGE",), text=lambda user: user.coverage, width=12),
-    TableColumn(heading=("STATUS",), text=_status, role=TextRole.BAD, width=16, fills=True),
+    TableColumn(heading=("STATUS",), text=_defects_text, role=TextRole.BAD, width=16, fills=True),
 )
 
 

@@ -1,4 +1,8 @@
-"""The menu of everything that can be done with the selected row, also of what is not possible now."""
+"""The menu of all commands for the selected row, including those that are not possible now.
+
+A screen passes in `Offer`s: each is a UI command with its keyboard keys and, in `why_not`, the reason why it cannot
+run. Unavailable entries are dimmed and show that reason. The window closes before it runs the chosen command.
+"""
 
 from __future__ import annotations
 
@@ -22,16 +26,16 @@ from textual.widgets import Static
 
 from hsmctl.base.text_format import printable
 
-_MOVES = {"j": 1, "k": -1, "g": -1_000, "G": 1_000}
+_ROWS_BY_KEY = {"j": 1, "k": -1, "g": -1_000, "G": 1_000}
 _NO_MATCH = ((("Nothing matches; backspace shortens the filter.", TextRole.MUTED),),)
 
 
-def _name(offer: Offer) -> Spans:
+def _title_cell(offer: Offer) -> Spans:
     role = TextRole.MUTED if offer.why_not else TextRole.STRONG
     return ((offer.command.title, role),)
 
 
-def _effect(offer: Offer) -> Spans:
+def _description_cell(offer: Offer) -> Spans:
     if offer.why_not:
         return (offer.why_not, TextRole.WARN), (f" · {offer.command.help}", TextRole.MUTED)
     return ((offer.command.help, TextRole.PLAIN),)
@@ -39,8 +43,8 @@ def _effect(offer: Offer) -> Spans:
 
 _COLUMNS: tuple[TableColumn[Offer], ...] = (
     TableColumn(heading=(), text=lambda offer: " ".join(offer.keys), role=TextRole.KEY, width=5),
-    TableColumn(heading=(), text=lambda offer: offer.command.title, draw=_name, width=10, grows=True),
-    TableColumn(heading=(), text=lambda offer: offer.command.help, draw=_effect, width=20, fills=True),
+    TableColumn(heading=(), text=lambda offer: offer.command.title, draw=_title_cell, width=10, grows=True),
+    TableColumn(heading=(), text=lambda offer: offer.command.help, draw=_description_cell, width=20, fills=True),
     TableColumn(
         heading=(), text=lambda offer: f":{offer.command.name}", role=TextRole.MUTED, width=8, grows=True, from_width=90
     ),
@@ -68,7 +72,12 @@ class ActionsWindow(ReadingWindow):
     ]
 
     def __init__(self, title: str, groups: Mapping[str, Sequence[Offer]], run: Callable[[UiCommand], object]) -> None:
-        """`groups` are the entries by heading. `run` is called with the chosen command when the menu is closed."""
+        """Create the menu.
+
+        Args:
+            groups: The entries under each heading.
+            run: Called with the chosen command after the menu has closed.
+        """
         super().__init__()
         self._heading = title
         self._groups = groups
@@ -83,7 +92,7 @@ class ActionsWindow(ReadingWindow):
         """The filter; None until typing begins."""
 
     def compose(self) -> ComposeResult:
-        """The filter and the list."""
+        """Lay out the filter line and the list."""
         with Vertical() as window:
             window.border_title = Content(printable(self._heading))
             window.border_subtitle = "↑↓ move · enter runs · esc closes"
@@ -113,7 +122,7 @@ class ActionsWindow(ReadingWindow):
         self._menu.action_page(by)
 
     def on_key(self, event: Key) -> None:
-        """Add a letter to the filter, or do what a first key does."""
+        """Add a letter to the filter. Before a filter is begun, a key can instead be a shortcut."""
         character = event.character if event.is_printable else None
         if self._typed is None and not begins_an_entry(self._offers, character or ""):
             self._first_key(event.key, character)
@@ -125,21 +134,21 @@ class ActionsWindow(ReadingWindow):
         self._filter((self._typed or "") + " ".join(event.text.split()))
 
     def _first_key(self, key: str, character: str | None) -> None:
-        """Run the command that has this key; the keys of lists move. Any other character begins the filter."""
+        """Handle a key while there is no filter: move, close, run the command with that key, or begin the filter."""
         offer = next((offer for offer in self._offers if keycaps(key)[0] in offer.keys), None)
         if character == "/":
             self._filter("")
         elif character == "q":
             self.dismiss(None)
-        elif key in _MOVES:
-            self.action_move(_MOVES[key])
+        elif key in _ROWS_BY_KEY:
+            self.action_move(_ROWS_BY_KEY[key])
         elif offer:
             self._choose(offer)
         elif character:
             self._filter(character)
 
     def _filter(self, typed: str | None) -> None:
-        """Show the entries that fit, and select the best."""
+        """Show the entries that match `typed`, and select the best match. None means no filter."""
         self._typed = typed
         line: Spans = ((" Type to filter", TextRole.MUTED),)
         if typed is not None:

@@ -1,4 +1,8 @@
-"""The window that asks whether changes are allowed from now on."""
+"""The window that asks whether to allow changes for the next 10 minutes.
+
+The UI is read-only until the operator *arms* it; `Arming` holds that state. In a protected context, arming needs a
+reason, which goes into the journal. Each change must still be confirmed separately.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ from hsmctl.base.errors import Denied
 
 
 class AllowWindow(Window[bool]):
-    """The window; it returns whether changes are allowed now. A protected context needs a reason."""
+    """The dialog. It is dismissed with True if changes are now allowed. `where` names the context."""
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
@@ -36,7 +40,7 @@ class AllowWindow(Window[bool]):
         self._where = where
 
     def compose(self) -> ComposeResult:
-        """What it means, the reason if one is needed, and two buttons."""
+        """Lay out the explanation, a field for the reason if one is needed, and two buttons."""
         with Vertical() as window:
             window.border_title = "Allow changes for 10 min?"
             window.border_subtitle = "^j allow · esc cancel"

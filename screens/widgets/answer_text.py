@@ -1,4 +1,8 @@
-"""What a command has answered, as the lines of a window."""
+"""Formats the result of a command that was run from a form, for the window that shows it.
+
+A `FormAnswer` has the lines that the command would print, and sometimes a structured `ResultSummary` with a headline,
+facts, findings and a table. The output is a list of `Spans`, each a line of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +22,14 @@ def answer_lines(answer: FormAnswer, width: int) -> list[Spans]:
     """Lay out the summary of an answer in this width; without one, return the command's own lines."""
     summary = answer.summary
     if summary is None:
-        return list(_with_signs(answer.lines))
+        return list(_colour_leading_symbols(answer.lines))
     blocks = [
         list(_headline_lines(summary, width)),
         list(_fact_lines(summary, width)),
         *([*_headline_lines(finding, width), *_fact_lines(finding, width)] for finding in summary.findings),
         list(_table_lines(summary.table)),
         [((line, TextRole.PLAIN),) for line in summary.document.splitlines()],
-        list(_with_signs(summary.notes)),
+        list(_colour_leading_symbols(summary.notes)),
     ]
     lines: list[Spans] = []
     for block in filter(None, blocks):
@@ -58,7 +62,7 @@ def _padded_cells(column: Sequence[str | int]) -> list[str]:
     return [text.ljust(width) for text in texts]
 
 
-def _with_signs(lines: Iterable[str]) -> Iterator[Spans]:
+def _colour_leading_symbols(lines: Iterable[str]) -> Iterator[Spans]:
     """Colour the symbols at the beginning of lines."""
     for line in lines:
         if mark := _MARKS.get(line[:1]):

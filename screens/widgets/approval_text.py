@@ -1,4 +1,8 @@
-"""How a request for approval is shown: who has signed, and the time that is left."""
+"""Formats a request for quorum approval: who has signed it, and how much time is left.
+
+An `ApprovalBundle` is the file in which the signatures of approvers are collected for an action that needs M of N. The
+Users tab and `ApprovalWindow` show these lines, each a tuple of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.host.rules.quorum import ApprovalBundle
 
 SOON = timedelta(minutes=2)
-"""Time left from which the countdown is red."""
+"""The remaining time below which the countdown turns red."""
 
 
 def signature_lines(bundle: ApprovalBundle, now: datetime) -> Iterator[Spans]:
@@ -28,13 +32,13 @@ def signature_lines(bundle: ApprovalBundle, now: datetime) -> Iterator[Spans]:
     yield (" Left              ", TextRole.MUTED), time_left_span(bundle.expires_at - now)
 
 
-def approval_dots(given: int, wanted: int) -> str:
-    """Show progress as dots and as numbers."""
-    return f"{'●' * given}{'○' * max(0, wanted - given)} {given} of {wanted or '?'}"
+def approval_dots(signed: int, required: int) -> str:
+    """Return the progress of an approval, such as `●○ 1 of 2`. A required count of 0 means unknown."""
+    return f"{'●' * signed}{'○' * max(0, required - signed)} {signed} of {required or '?'}"
 
 
 def time_left_span(left: timedelta) -> tuple[str, TextRole]:
-    """Show the time left."""
+    """Return the countdown as a text and its style."""
     if left <= timedelta():
         return "expired: request it again", TextRole.BAD
     minutes, seconds = divmod(int(left.total_seconds()), 60)

@@ -1,4 +1,8 @@
-"""The window that follows a change while it waits for approvals."""
+"""The window that follows a running change while it waits for quorum approvals.
+
+Such a change writes a request file, which other admins sign with a command. The window polls the change and that file,
+shows who has signed, and lets the operator copy the command or sign here. Closing the window leaves the change running.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,7 @@ class ApprovalWindow(ReadingWindow):
         self._open_signing = open_signing
         self._request: Command | None = None
         self._frame = Frame(capital(title), _KEYS)
-        self._text = Static(content([_waiting("Starting")]), markup=False)
+        self._text = Static(content([_pending_line("Starting")]), markup=False)
 
     def compose(self) -> ComposeResult:
         """Lay out the text."""
@@ -51,7 +55,7 @@ class ApprovalWindow(ReadingWindow):
             yield self._text
 
     def on_mount(self) -> None:
-        """Look at the change and its file twice a second."""
+        """Poll the change and its request file twice a second."""
         self.set_interval(0.5, self._follow)
 
     def action_copy(self) -> None:
@@ -65,6 +69,7 @@ class ApprovalWindow(ReadingWindow):
             self._open_signing(self._request.arguments[0])
 
     async def _follow(self) -> None:
+        """Show the signatures or the change's last message, and close the window once the change has ended."""
         for run in self._session.fleet.runs[self._run_index :][:1]:
             self._request = run.approval_request
             if not run.running:
@@ -72,7 +77,7 @@ class ApprovalWindow(ReadingWindow):
             elif self._request:
                 self._text.update(content(await self._request_lines(self._request)))
             elif run.messages:
-                self._text.update(content([_waiting(capital(run.messages[-1][1]))]))
+                self._text.update(content([_pending_line(capital(run.messages[-1][1]))]))
 
     async def _request_lines(self, request: Command) -> list[Spans]:
         connection = self._session.connection
@@ -88,5 +93,5 @@ class ApprovalWindow(ReadingWindow):
         return lines
 
 
-def _waiting(what: str) -> Spans:
+def _pending_line(what: str) -> Spans:
     return SPACE, sign(Mark.PENDING), (f" {what}", TextRole.PLAIN)

@@ -1,4 +1,8 @@
-"""The banner at the top of a screen, which gives its verdict."""
+"""The banner at the top of a screen, which shows the screen's *verdict*, its overall result.
+
+A verdict is a `Mark` (a status symbol), a word such as "healthy", and a sentence. Screens format it with
+`verdict_lines` and pass the lines to their `Banner`. A line is `Spans`, a tuple of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +20,11 @@ _TINTS = {
     **dict.fromkeys((TextRole.WARN, TextRole.WARN_CHIP), "-warn"),
     **dict.fromkeys((TextRole.BAD, TextRole.LOUD), "-bad"),
 }
+"""The CSS class of the background for each style that the banner's first text can have."""
 
 
 class Banner(Detail):
-    """Lines on a background in the colour of their first sign."""
+    """A text pane whose background takes the colour of its first visible text."""
 
     def _visible(self, size: Size) -> Sequence[Spans]:
         lines = super()._visible(size)
@@ -33,7 +38,12 @@ class Banner(Detail):
 def verdict_lines(
     mark: Mark, word: str, sentence: str, width: int, note: str = "", most: int | None = None
 ) -> list[Spans]:
-    """Show a verdict in a word and a sentence; the note stands at the right if there is room."""
+    """Return a verdict as a coloured label followed by the wrapped sentence.
+
+    Args:
+        note: A dimmed text at the right of the first line; it is dropped if there is no room.
+        most: The maximum number of lines; None for no limit.
+    """
     first, *more = wrap_spans((SPACE, chip(mark, word), SPACE, (f" {sentence}", TextRole.STRONG)), width, most)
     fits = sum(len(text) for text, _ in first) + len(note) + 2 <= width
     if fits:

@@ -1,4 +1,9 @@
-"""What the terminal UI and its first start share: themes, the order of keys, and how a bug or a lost terminal ends."""
+"""The Textual base class of both apps: the main terminal UI and the first-start app.
+
+It registers the themes and the ASCII filter, and passes all input through a `KeyQueue`, so that keys typed ahead reach
+the right screen. It also decides how the app ends after a bug or a lost terminal. Several methods override private
+parts of Textual's `App`.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +33,14 @@ Result = TypeVar("Result")
 
 
 class BaseApp(App[Result]):
-    """An app of hsmctl."""
+    """A Textual app with hsmctl's themes, input ordering and error handling."""
 
     TITLE = "hsmctl"
     _first_theme: str | None = None
     """The first theme; None until Textual knows it, empty once it is applied."""
 
     def __init__(self, theme: str, *, ascii_only: bool) -> None:
-        """An unknown theme is replaced by the default."""
+        """Set up the app. An unknown theme is replaced by the default; `ascii_only` replaces non-ASCII symbols."""
         super().__init__()
         self.key_queue = KeyQueue(self, self._deliver)
         self._ascii_filter = AsciiFilter(enabled=ascii_only)
@@ -59,11 +64,11 @@ class BaseApp(App[Result]):
         self.screen_change_signal.subscribe(self, self._hide_covered_toasts)
 
     def on_notify(self, event: Notify) -> None:
-        """Runs before Textual's own handler, which keeps the notification."""
+        """Replace the notification with a `TimelyNotification`, before Textual's own handler stores it."""
         event.notification = TimelyNotification(**vars(event.notification))
 
     def _hide_covered_toasts(self, _: Screen[object]) -> None:
-        """Textual shows them again when their screen is uncovered."""
+        """Hide the notifications of covered screens. Textual shows them again when their screen is uncovered."""
         for screen in self.screen_stack[:-1]:
             screen.query_children("ToastRack").set(display=False)
 
@@ -73,7 +78,10 @@ class BaseApp(App[Result]):
             self.push_screen(Palette(id="--command-palette"))
 
     async def on_event(self, event: Event) -> None:
-        """Put keys and clicks into the queue. A key that comes back unused is dropped: another screen may be open."""
+        """Put keys and mouse events into the queue.
+
+        A key that no widget handled bubbles back here, and is dropped, because another screen may be open by then.
+        """
         if isinstance(event, Key | Paste):
             if not event.is_forwarded:
                 await self.key_queue.put(event)
@@ -134,7 +142,7 @@ class BaseApp(App[Result]):
         return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
 
     def _handle_exception(self, error: Exception) -> None:
-        """End with a bug. A missing widget or screen is none while the app or the widget that asks is closing."""
+        """End the app because of an exception. A missing widget or screen is ignored while it is closing."""
         widget = active_message_pump.get(self)
         is_closing = self._exit or not self.is_running or (isinstance(widget, DOMNode) and widget._pruning)
         if not (is_closing and isinstance(error, NoMatches | NoScreen | ScreenStackError)):

@@ -1,4 +1,9 @@
-"""Show the result of a check: symbol, words and age, and a tile for each HSM or replica."""
+"""Turns a sync check, which compares the keys on all HSMs or tokens, into short texts for several screens.
+
+A `SyncCheck` has one of two results, or none yet: `coverage`, the indirect evidence about a real cluster, or
+`judgement`, the comparison of *replicas* (HSMs or tokens that were read one by one). The functions return the banner's
+verdict, table cells, a sentence on what was checked, and a `Tile` for each HSM or replica.
+"""
 
 from __future__ import annotations
 
@@ -25,27 +30,27 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _NO_DIFFERENCE = "no difference seen"
 """A value of `sync.rules.comparison.Verdict`, repeated here so that the first frame need not import that module."""
-_WORDS = {_NO_DIFFERENCE: "passed"}
+_BANNER_WORDS = {_NO_DIFFERENCE: "passed"}
 STALE = timedelta(minutes=5)
 """Age from which a result is dimmed."""
 
 
-def result_cell(check: SyncCheck, known: KnownProblems, now: datetime) -> Spans:
-    """Show the result in a table cell."""
-    mark = sign_of(tab_subject("sync"), known, check_mark(check))
+def result_cell(check: SyncCheck, known_problems: KnownProblems, now: datetime) -> Spans:
+    """Return the result as a table cell, dimmed if it is old."""
+    mark = sign_of(tab_subject("sync"), known_problems, check_mark(check))
     stale = check.at is not None and now - check.at >= STALE
     words_role = TextRole.MUTED if stale else TextRole.PLAIN
     return sign(mark), (f" {result_words(check)}", words_role)
 
 
 def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
-    """Return the sign, the word and the sentence of a check."""
+    """Return the banner's symbol, word and sentence for a check."""
     mark = check_mark(check)
     judgement = check.judgement
     if check.error:
         return Mark.UNREADABLE, "unknown", "The last check failed: " + error_text(check.error)
     if check.coverage is not None:
-        return mark, _WORDS.get(check.coverage.verdict, check.coverage.verdict), check.coverage.headline
+        return mark, _BANNER_WORDS.get(check.coverage.verdict, check.coverage.verdict), check.coverage.headline
     if judgement is None:
         if check.running:
             return mark, "checking", "Reading keys, users and counts"
@@ -54,7 +59,7 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
     if mark is Mark.PENDING:
         word = "checking"
     else:
-        word = _WORDS.get(report.verdict, report.verdict)
+        word = _BANNER_WORDS.get(report.verdict, report.verdict)
     if judgement.problems:
         more = ""
         if judgement.problems[1:]:
@@ -143,7 +148,7 @@ def token_status(token: ShownToken) -> tuple[Mark, str] | None:
     mark = replica_mark(token.name, check)
     if reason := check.judgement.reasons.get(token.name):
         return mark, reason
-    return mark, _note(check, token.name)
+    return mark, _key_count_note(check, token.name)
 
 
 def hsm_tiles(cluster: Cluster, fleet: FleetState) -> list[Tile]:
@@ -155,23 +160,23 @@ def hsm_tiles(cluster: Cluster, fleet: FleetState) -> list[Tile]:
             mark=marks[hsm.hsm_id],
             name=hsm.hsm_id,
             group=hsm.zone,
-            note=_note(check, hsm.hsm_id),
+            note=_key_count_note(check, hsm.hsm_id),
             why=hsm_problem(cluster, hsm.hsm_id, fleet),
         )
         for hsm in sorted(cluster.hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
     ]
 
 
-def replica_tiles(check: SyncCheck, known: KnownProblems) -> list[Tile]:
+def replica_tiles(check: SyncCheck, known_problems: KnownProblems) -> list[Tile]:
     """Return a tile for each replica of a check."""
     replicas = ((replica.name, replica.group) for replica in check.replicas)
     reasons = check.judgement.reasons if check.judgement else {}
     return [
         Tile(
-            mark=sign_of(hsm_subject(name), known, replica_mark(name, check)),
+            mark=sign_of(hsm_subject(name), known_problems, replica_mark(name, check)),
             name=name,
             group=group,
-            note=_note(check, name),
+            note=_key_count_note(check, name),
             why=reasons.get(name, ""),
         )
         for name, group in replicas
@@ -179,7 +184,7 @@ def replica_tiles(check: SyncCheck, known: KnownProblems) -> list[Tile]:
 
 
 def key_count(check: SyncCheck, name: str) -> str:
-    """Return the number of keys on a replica."""
+    """Return the number of keys on a replica as text: "unreadable" after an error, or empty if it is unknown."""
     reading = check.reading(name)
     if reading is None:
         count = None
@@ -193,10 +198,10 @@ def key_count(check: SyncCheck, name: str) -> str:
     return "unreadable"
 
 
-def _note(check: SyncCheck, name: str) -> str:
-    shown = key_count(check, name)
-    if shown == "1":
+def _key_count_note(check: SyncCheck, name: str) -> str:
+    count_text = key_count(check, name)
+    if count_text == "1":
         return "1 key"
-    if shown[:1].isdigit():
-        return f"{shown} keys"
-    return shown
+    if count_text[:1].isdigit():
+        return f"{count_text} keys"
+    return count_text

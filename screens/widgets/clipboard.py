@@ -1,4 +1,8 @@
-"""Copy text. A terminal may ignore the request and never answers it, so the desktop's program gets the text too."""
+"""Copies text to the operator's clipboard, for every copy command of the UI.
+
+The text is sent to the terminal as an escape sequence, which the terminal may ignore and never acknowledges. So it is
+also piped to a clipboard program such as `pbcopy` or `xclip`, whose exit code shows whether it worked.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +17,15 @@ from textual.app import App
 
 _XCLIP = ("xclip", "-selection", "clipboard")
 _PROGRAMS = (("pbcopy",), ("wl-copy",), _XCLIP)
-_SECONDS = 2.0
+_TIMEOUT_SECONDS = 2.0
 
 
 def copy_text(app: App[Any], text: str, *, shown_as: str = "", title: str = "") -> None:
-    """Copy the text, and say whether that is known to have worked."""
+    """Copy the text, and show a notification that says whether that is known to have worked.
+
+    Args:
+        shown_as: What the notification shows instead of the text.
+    """
 
     async def copy_and_report() -> None:
         outcome = "Sent to the terminal's clipboard, if it has one"
@@ -39,7 +47,7 @@ def copy_with_program(text: str) -> bool:
                 input=text.encode(),
                 stdout=subprocess.DEVNULL,  # wl-copy and xclip stay in the background, and would keep a pipe open
                 stderr=subprocess.DEVNULL,
-                timeout=_SECONDS,
+                timeout=_TIMEOUT_SECONDS,
                 check=True,
                 start_new_session=True,
             )

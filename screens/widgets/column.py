@@ -1,4 +1,8 @@
-"""Table columns, and functions that cut or wrap text to a width."""
+"""Defines table columns, shares a table's width among them, and cuts or wraps styled text to a width.
+
+Screens declare `TableColumn`s, and the `Table` widget calls `lay_out`. The text functions are used by all panes. A
+`Span` is a text with a style role, and `Spans` is one line of them; widths are counted in terminal cells.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +19,14 @@ from hsmctl.base.text_format import printable, shortened
 Item = TypeVar("Item")
 
 _ID = r" *[a-z]+-[0-9a-z]{8,17}"
-"""An id as AWS writes it; its end distinguishes it from others."""
+"""Matches an AWS resource id. Such an id is shortened so that its distinctive end stays."""
 _SHORTEST_ID = 8
 """Width below which a shortened id says nothing."""
 _LONGEST_WORD = 24
 """Longest word that is dropped rather than cut in half; ids are shorter."""
 _SHORTEST_LINE = 10
 _OPTION = re.compile(r"(?<!\S)(--[\w-]+|-[a-z]) (?!-)")
-_TIE = "\uffff"
+_OPTION_SPACE = "\uffff"
 """Stands for the space between an option and its value while a text is wrapped."""
 
 
@@ -89,7 +93,7 @@ def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span
 
 
 def apart(left: Spans, right: Spans, width: int) -> Spans:
-    """Put spans at both ends of a line; the left ones are cut if there is no room."""
+    """Return a line with `left` at its start and `right` at its end. `left` is cut if there is no room."""
     room = width - sum(cell_len(text) for text, _ in right)
     if right:
         return (*fit_spans(left, max(1, room - 1)), (" ", TextRole.PLAIN), *right)
@@ -100,17 +104,17 @@ def wrap_text(text: str, width: int) -> list[str]:
     """Wrap between words, and keep an option with its value. What is longer than a line breaks after a comma."""
     width = max(_SHORTEST_LINE, width)
     lines = []
-    for line in wrap(_OPTION.sub(rf"\1{_TIE}", text), width, break_on_hyphens=False, break_long_words=False):
+    for line in wrap(_OPTION.sub(rf"\1{_OPTION_SPACE}", text), width, break_on_hyphens=False, break_long_words=False):
         if len(line) <= width:
-            lines.append(line.replace(_TIE, " "))
+            lines.append(line.replace(_OPTION_SPACE, " "))
             continue
-        for word in line.split(_TIE):
+        for word in line.split(_OPTION_SPACE):
             lines += re.findall(f".{{1,{width}}}$|.{{1,{width - 1}}},|.{{{width}}}", word)
     return lines
 
 
 def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Spans]:
-    """Wrap spans to this width and at `most` so many lines; continuation lines are indented below the last span."""
+    """Wrap the last span to this width, indenting further lines below its start. `most` limits the lines."""
     *lead, (last_text, role) = spans or (("", TextRole.PLAIN),)
     text = last_text.lstrip()
     indent = last_text.removesuffix(text)
@@ -147,14 +151,14 @@ def _cut(spans: Spans, room: int) -> Iterator[Span]:
             if re.fullmatch(_ID, text) and room > _SHORTEST_ID:
                 yield shortened(text, room + 1), role
                 return
-            beginning = _between_words(text, set_cell_size(text, room))
+            beginning = _trim_partial_word(text, set_cell_size(text, room))
             yield beginning + "…" + " " * (room - cell_len(beginning)), role
             return
         yield text, role
         room -= cell_len(text)
 
 
-def _between_words(text: str, beginning: str) -> str:
+def _trim_partial_word(text: str, beginning: str) -> str:
     """Drop the beginning of a word that does not fit, because half an id would name something else."""
     if text[len(beginning) : len(beginning) + 1] in ("", " "):
         return beginning
@@ -164,7 +168,7 @@ def _between_words(text: str, beginning: str) -> str:
     return beginning
 
 
-_SAMPLE = 100
+_MAX_MEASURED_ROWS = 100
 """Largest number of rows measured; in longer tables, rows at regular distances."""
 _WIDE_GAP = 2
 _TIGHT_GAP = 1
@@ -190,13 +194,13 @@ class ColumnLayout(NamedTuple, Generic[Item]):
 def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: int) -> ColumnLayout[Item]:
     """Lay out the columns in a line of this width. The first character is reserved for marks."""
     room = width - 1
-    least = [column.width for column in columns]
-    sample = items[:: max(1, len(items) // _SAMPLE)]
-    wanted = [_needed(column, sample) for column in columns]
+    min_widths = [column.width for column in columns]
+    sample = items[:: max(1, len(items) // _MAX_MEASURED_ROWS)]
+    wanted_widths = [_wanted_width(column, sample) for column in columns]
     gaps = len(columns) - 1
-    is_roomy = sum(wanted) + _WIDE_GAP * gaps <= room
+    is_roomy = sum(wanted_widths) + _WIDE_GAP * gaps <= room
     gap = _WIDE_GAP if is_roomy else _TIGHT_GAP
-    widths = share_room(least, wanted, room - gap * gaps)
+    widths = share_room(min_widths, wanted_widths, room - gap * gaps)
     spare = max(0, room - 1 - gap * gaps - sum(widths))
     for index, column in enumerate(columns):
         if column.fills:
@@ -205,7 +209,11 @@ def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: 
 
 
 def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[int]:
-    """Share the free room; columns that need little are served first, and none gets more than it needs."""
+    """Divide `room` among columns, and return the size of each.
+
+    Each gets at least its size in `least` and no more than it needs to reach that in `wanted`. Columns that need little
+    are served first.
+    """
     widths = list(least)
     spare = max(0, room - sum(least))
     by_need = sorted(range(len(least)), key=lambda index: wanted[index] - least[index])
@@ -216,7 +224,7 @@ def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[i
     return widths
 
 
-def _needed(column: TableColumn[Any], sample: Sequence[Any]) -> int:
+def _wanted_width(column: TableColumn[Any], sample: Sequence[Any]) -> int:
     """Return the width that a column asks for: if it grows, that of its longest cell."""
     if not column.grows:
         return column.width

@@ -1,10 +1,12 @@
-"""The window that shows a plan and asks for confirmation.
+"""The window that shows a plan, a change described as steps and safety checks, and asks for confirmation.
 
-Failed checks come first, then the steps and their effects. The cost, what cannot be undone and what must be compared
-are always in sight. Where something must be typed, the first such field has the focus. Enter applies every plan, or
-says why not. A plan that cannot be undone needs the last characters of an id. A check that failed can be waived with a
-reason, which is saved in the journal, or must be fixed first. What was typed stays when a password is refused and when
-the plan changes.
+It receives a `PlanOffer` (the plan, the passwords to ask for and the fixes of failed checks) and is dismissed with the
+plan to run. Failed checks come first, then the steps and their effects. The cost, the irreversible steps and what the
+operator must compare always stay visible.
+
+An irreversible plan needs the last characters of an id. A failed check is either *waived* with a reason, which the
+journal records, or must be fixed first. The first required field has the focus, and Enter applies the plan or says why
+it cannot. Typed text survives a refused password and a changed plan.
 """
 
 from __future__ import annotations
@@ -58,9 +60,13 @@ if TYPE_CHECKING:
 
 
 def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
-    """Return the id or name of the one thing that the plan deletes, or its target; empty if nothing must be typed.
+    """Return the name or id that must be typed to confirm a plan; empty if nothing must be typed.
 
-    `done` are the numbers of steps that are already done; `target` is the plan's own by default.
+    That is the one thing that the plan deletes, or else the plan's target.
+
+    Args:
+        done: The numbers of the steps that are already done.
+        target: Replaces the plan's own target.
     """
     deletions = [
         step for number, step in enumerate(plan.steps, 1) if number not in done and step.effect is Effect.DESTROY
@@ -83,20 +89,20 @@ def _can_be_typed(name: str) -> bool:
 
 _ID = re.compile(r"[a-z]+-[a-z0-9]{11,}")
 _LONGEST_NAME = 24
-"""Length of the longest name that is asked for whole."""
-_PINNED = 3
-"""Most irreversible steps that stay in sight one by one; more are summed up in one sentence."""
+"""The longest name that must be typed in full; of a longer one, only the end is asked for."""
+_MAX_PINNED_STEPS = 3
+"""The most irreversible steps that stay visible one by one. More are summarized in one sentence."""
 
 Status = Callable[[int], Iterable[Spans]]
-"""Makes the lines above the buttons for a width."""
+"""A function that returns the status lines above the buttons for a given width."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanActions:
-    """What the window has done while it stays open."""
+    """The callbacks that the window runs in the background while it stays open."""
 
     accept: Callable[[Mapping[Question, Secret]], Awaitable[Refusal | None]]
-    """Tests the passwords, and keeps them for the operation."""
+    """Tests the passwords and keeps them for the operation. It returns None if all were accepted."""
     run_fix: Callable[[PlanFix, Callable[[Status], None]], Awaitable[None]]
     """Runs a fix to its end, and reports its progress."""
     check_again: Callable[[], Awaitable[PlanOffer]] | None = None
@@ -117,7 +123,7 @@ class FailedCheck(Detail):
 
 
 class PlanReplaced(Message):
-    """The plan was made anew."""
+    """Posted when the plan has been rebuilt, so that the window shows the new one."""
 
     def __init__(self, offer: PlanOffer) -> None:
         super().__init__()
@@ -125,7 +131,7 @@ class PlanReplaced(Message):
 
 
 class ConfirmWindow(Window[Plan | None]):
-    """The window. It returns the plan, with the reasons for waived conditions, or None if cancelled."""
+    """The confirmation dialog. It returns the plan with the reasons for waived checks, or None if cancelled."""
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
@@ -154,10 +160,14 @@ class ConfirmWindow(Window[Plan | None]):
         fields: Sequence[Field] = (),
         actions: PlanActions | None = None,
     ) -> None:
-        """Prepare the window; `target` is the id of what the plan changes, by default the plan's own.
+        """Prepare the window.
 
-        `done` are the numbers of steps that are already done, if the plan is resumed. `where` is the context,
-        `command` the shell command that makes the plan, and `fields` those of the form that escape returns to.
+        Args:
+            target: The id of what the plan changes; by default the plan's own target.
+            done: The numbers of the steps that are already done, if the plan is resumed.
+            where: The name of the context, for the title.
+            command: The shell command that makes the same plan.
+            fields: The fields of the form that Escape returns to.
         """
         super().__init__()
         if isinstance(offer, Plan):
@@ -178,7 +188,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._build()
 
     def _build(self) -> None:
-        """Make the widgets for the plan that is chosen now."""
+        """Create the widgets for the offered plan, or for its variant that does not update clients."""
         plan = self._offer.plan
         if self._offer.without_clients and not self._updates_clients:
             plan = self._offer.without_clients
@@ -225,7 +235,7 @@ class ConfirmWindow(Window[Plan | None]):
             part.draw(lambda room, index=index: self._failed_lines(index, room.width))  # type: ignore[misc]
         self._verdict = Static(id="verdict")
         self._status = Detail()
-        self._permissions = _part(self._permission_lines)
+        self._permissions = _text_pane(self._permission_lines)
 
     def _field(self, name: str, placeholder: str = "") -> Input:
         return Input(self._texts.get(name), placeholder=placeholder, name=name, compact=True, select_on_focus=False)
@@ -237,10 +247,11 @@ class ConfirmWindow(Window[Plan | None]):
         return self._plan.waiving({name: reason for name, reason in typed.items() if reason})
 
     def compose(self) -> ComposeResult:
-        """Lay out the plan, which scrolls, and below it what must be seen and typed, and the buttons.
+        """Lay out the scrolling plan, and below it a fixed foot with warnings, input fields and buttons.
 
-        If the plan is longer than the window, the parts `if-long` take the place of the parts `if-short`. Once a
-        step that cannot be undone is out of sight, the parts `if-pinned` take that of the parts `unless-pinned`.
+        CSS classes move text into the foot. If the plan is longer than the window, `if-long` parts replace `if-short`
+        parts. Once an irreversible ("final") step is scrolled out of view, `if-pinned` parts replace `unless-pinned`
+        parts.
         """
         plan = self._plan
         if not self._done:  # a resumed plan keeps its steps, which say what is done
@@ -253,21 +264,21 @@ class ConfirmWindow(Window[Plan | None]):
             if has_phases(plan):
                 yield from self._phases(plan)
             else:
-                yield from self._steps(plan, summed_up=len(final_steps) > _PINNED)
+                yield from self._steps(plan, summed_up=len(final_steps) > _MAX_PINNED_STEPS)
             if self._failed and not self._plan.unmet:  # they came with their waivers
                 yield VerticalGroup(*self._failed, classes="effects")
             yield from self._effects(plan)
             yield VerticalGroup(*self._folds(plan), classes="folds")
             with VerticalGroup(classes="foot"):
                 if has_phases(plan):
-                    yield _part(partial(plan_text.final_phase_lines, final_steps), "-bad")
-                elif len(final_steps) > _PINNED:
+                    yield _text_pane(partial(plan_text.final_phase_lines, final_steps), "-bad")
+                elif len(final_steps) > _MAX_PINNED_STEPS:
                     steps = [row.step for row in final_steps]
-                    yield _part(partial(plan_text.final_summary_lines, steps), "-bad")
+                    yield _text_pane(partial(plan_text.final_summary_lines, steps), "-bad")
                 else:
-                    yield _part(partial(plan_text.final_lines, final_steps), "-bad if-pinned")
-                yield _part(partial(plan_text.cost_lines, plan), "if-long")
-                yield _part(partial(plan_text.first_warning_lines, plan), "if-long")
+                    yield _text_pane(partial(plan_text.final_lines, final_steps), "-bad if-pinned")
+                yield _text_pane(partial(plan_text.cost_lines, plan), "if-long")
+                yield _text_pane(partial(plan_text.first_warning_lines, plan), "if-long")
                 yield from self._foot()
 
     def _phases(self, plan: Plan) -> Iterator[Widget]:
@@ -277,51 +288,56 @@ class ConfirmWindow(Window[Plan | None]):
 
         phases = rows_by_phase(plan)
         rows = numbered_rows(plan)
-        yield _part(lines)
-        steps = _part(partial(plan_text.step_lines, rows, plan_text.number_labels(rows), done=self._done))
-        yield _fold("Every step", steps)
+        yield _text_pane(lines)
+        steps = _text_pane(partial(plan_text.step_lines, rows, plan_text.number_labels(rows), done=self._done))
+        yield _collapsible("Every step", steps)
 
     def _steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
         done = self._done
         rows = numbered_rows(plan)
-        yield _part(lambda _: [plan_text.heading("What happens")])
+        yield _text_pane(lambda _: [plan_text.heading("What happens")])
         labels = plan_text.number_labels(rows)
         for is_final, group in groupby(rows, lambda row: plan_text.is_final(row, done)):
             lines = partial(plan_text.step_lines, list(group), labels, done=done)
             if is_final:
-                yield _part(partial(lines, summed_up=summed_up), "-bad unless-pinned")
-                yield _part(partial(lines, summed_up=True), "-bad if-pinned")
+                yield _text_pane(partial(lines, summed_up=summed_up), "-bad unless-pinned")
+                yield _text_pane(partial(lines, summed_up=True), "-bad if-pinned")
             else:
-                yield _part(lines)
+                yield _text_pane(lines)
 
     def _effects(self, plan: Plan) -> Iterator[Widget]:
         effects = partial(plan_text.effect_lines, plan, cluster=self._offer.cluster)
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
             pinned = plan_text.pinned_warnings(plan)
-            first_warning = _part(partial(plan_text.warning_lines, pinned), "if-short")
-            warnings = _part(partial(plan_text.warning_lines, plan.warnings[len(pinned) :]))
-            yield VerticalGroup(_part(effects), _part(cost, "if-short"), first_warning, warnings, classes="effects")
+            first_warning = _text_pane(partial(plan_text.warning_lines, pinned), "if-short")
+            warnings = _text_pane(partial(plan_text.warning_lines, plan.warnings[len(pinned) :]))
+            yield VerticalGroup(
+                _text_pane(effects), _text_pane(cost, "if-short"), first_warning, warnings, classes="effects"
+            )
 
     def _folds(self, plan: Plan) -> Iterator[Widget]:
+        """Yield the collapsed sections: passed checks, partial checks, and IAM permissions with the command line."""
         checks = fold_checks(plan)
         passed = [self._wording.check(check) for check in checks.passed]
         incomplete = [self._wording.check(check) for check in checks.partial]
         if passed:
             noun = "other safety check" if self._failed else "safety check"
-            yield _fold(f"✓ {counted(len(passed), noun)} passed", _part(partial(plan_text.check_lines, passed)))
+            yield _collapsible(
+                f"✓ {counted(len(passed), noun)} passed", _text_pane(partial(plan_text.check_lines, passed))
+            )
         if checks.limits:
-            yield _part(partial(plan_text.limit_lines, [self._wording.text(limit) for limit in checks.limits]))
+            yield _text_pane(partial(plan_text.limit_lines, [self._wording.text(limit) for limit in checks.limits]))
         if incomplete:
             title = f"{Mark.UNREADABLE.glyph} {counted(len(incomplete), 'check')} made only in part"
-            yield _fold(title, _part(partial(plan_text.check_lines, incomplete)))
+            yield _collapsible(title, _text_pane(partial(plan_text.check_lines, incomplete)))
         names = []
         if plan.permissions:
             names.append("IAM permissions")
         if self._command:
             names.append("command line")
         if names:
-            yield _fold(capital(" and ".join(names)), self._permissions)
+            yield _collapsible(capital(" and ".join(names)), self._permissions)
 
     def _permission_lines(self, width: int) -> Iterator[Spans]:
         """Show the IAM actions, and the shell command with all that is chosen in this window."""
@@ -337,12 +353,12 @@ class ConfirmWindow(Window[Plan | None]):
         return plan_text.permission_lines(self._plan, width, command)
 
     def _foot(self) -> ComposeResult:
-        yield _part(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
+        yield _text_pane(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
         if self._offer.without_clients:
             yield Check(CLIENTS_BOX, self._updates_clients, id="clients", compact=True)
         for name, reason in self._reasons.items():
-            asks = sign(Mark.ATTENTION), (" Reason to ", TextRole.PLAIN), (f"{waiver_words(name)}  ", TextRole.WARN)
-            yield HorizontalGroup(Static(content([asks])), reason, classes="waiver")
+            label = sign(Mark.ATTENTION), (" Reason to ", TextRole.PLAIN), (f"{waiver_words(name)}  ", TextRole.WARN)
+            yield HorizontalGroup(Static(content([label])), reason, classes="waiver")
         cancel = Button("Cancel", id="cancel", compact=True)
         if not self._can_apply:
             yield Static(content([self._obstacle()]))
@@ -379,7 +395,7 @@ class ConfirmWindow(Window[Plan | None]):
         return next((part for part in self._failed if part.fix), None)
 
     def _key(self, letter: str) -> str:
-        """Return the key to show: in a field, the letter alone is text."""
+        """Return how to press a letter's shortcut: with Ctrl while an input field would take the letter as text."""
         if isinstance(self.focused, Input):
             return f"^{letter}"
         return letter
@@ -390,7 +406,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._shown_at = monotonic()
 
     def _begin(self, focus: str = "") -> None:
-        """Start with a plan that was just composed."""
+        """Focus the widget with the selector `focus`, or else the first required field, and watch the scrolling."""
         self._update_verdict()
         if focus:
             self.set_focus(self.query_one(focus), scroll_visible=False)
@@ -401,7 +417,7 @@ class ConfirmWindow(Window[Plan | None]):
             self.watch(self._frame, name, self._check_sight_soon, init=False)
 
     async def _show_anew(self, focus: str = "") -> None:
-        """Show the plan that is chosen now, with what was typed."""
+        """Rebuild the window for the current plan, keeping what was typed."""
         self._texts.update({field.name: field.value for field in self.query(Input) if field.name})
         self.set_focus(None)
         self._build()
@@ -410,7 +426,7 @@ class ConfirmWindow(Window[Plan | None]):
             self._begin(focus)
 
     def on_resize(self) -> None:
-        """Try whether the plan fits now."""
+        """Decide again whether the plan fits into the window."""
         self._frame.remove_class("-long", "-pinned")
         self.call_after_refresh(self._fit)
 
@@ -568,7 +584,7 @@ class ConfirmWindow(Window[Plan | None]):
             self._work(partial(self._fix_and_check, self._actions, check.fix))
 
     def action_check_again(self) -> None:
-        """Make the plan anew."""
+        """Rebuild the plan, which repeats its checks."""
         if self._actions:
             self._work(partial(self._fix_and_check, self._actions, None))
 
@@ -601,7 +617,7 @@ class ConfirmWindow(Window[Plan | None]):
             self._say(Mark.REPORTED, "Checked again: all checks passed")
 
     def _work(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Do one thing at a time in the background, and show its error."""
+        """Run a task in the background and show its error. Nothing happens while another task is running."""
 
         async def run() -> None:
             try:
@@ -636,7 +652,7 @@ class ConfirmWindow(Window[Plan | None]):
 
 
 def refusal_text(refusal: Refusal, refused_logins: int) -> str:
-    """Say why a password was not accepted. `refused_logins` counts those that the window has sent in vain."""
+    """Return why a password was not accepted. `refused_logins` counts the failed logins from this window."""
     prompt = refusal.question.prompt
     if isinstance(refusal.error, LoginBlocked):
         retry = "if it is right by now, :reset_login allows it"
@@ -661,12 +677,12 @@ def _failed_checks(plan: Plan) -> Sequence[Precondition]:
     return [check for check in plan_text.checks_of(summarize_plan(plan)) if not check.holds]
 
 
-def _part(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:
+def _text_pane(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:
     """Return a widget with the lines that are made for its width."""
     part = Detail(classes=classes)
     part.draw(lambda room: lines(room.width))
     return part
 
 
-def _fold(title: str, part: Detail) -> Collapsible:
+def _collapsible(title: str, part: Detail) -> Collapsible:
     return Collapsible(part, title=title, collapsed_symbol="►", expanded_symbol="▼")

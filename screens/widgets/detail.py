@@ -1,4 +1,9 @@
-"""The detail pane below or beside a table, and functions that lay out its text."""
+"""`Detail`, the widget behind most text panes of the UI, and helpers that lay out its text.
+
+A screen gives the widget a function that returns lines for a size; the widget calls it again after each resize or
+`update`. A line is `Spans`, a tuple of (text, `TextRole`) pairs, where the role selects a style of the theme. A *fact*
+is a (name, value) pair.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ from textual.widget import Widget
 
 from hsmctl.base.text_format import counted
 
-_PLENTY = 100
+_AUTO_HEIGHT_LINES = 100
 """Number of lines offered to a pane whose height follows its text."""
 _TWO_COLUMNS = 76
 """Width from which facts are shown in two columns."""
@@ -50,15 +55,15 @@ class Detail(Widget):
     def update(self) -> None:
         """Make the lines again, and redraw those that have changed."""
         height = self.styles.height
-        shown = self._shown
+        cached = self._shown
         if height is not None and height.is_auto and self._line_count(self.size.width) != self._laid_out_height:
             self.refresh(layout=True)
-        elif shown is None or shown[0] != self.size:
+        elif cached is None or cached[0] != self.size:
             self.refresh()
         else:
             new_lines = self._visible(self.size)
             self._shown = self.size, new_lines
-            self._redraw(shown[1], new_lines)
+            self._redraw(cached[1], new_lines)
 
     def show(self, lines: Sequence[Spans]) -> None:
         """Show lines that do not depend on the size."""
@@ -78,7 +83,7 @@ class Detail(Widget):
         self.scroll_lines(-2)
 
     def _visible(self, size: Size) -> Sequence[Spans]:
-        """Return the lines that fit. In a pane that keys scroll, the last line counts the others."""
+        """Return the lines that fit. If the pane has scroll keys and overflows, its last line is a scroll hint."""
         lines = tuple(self._lines(size))
         keys = self.scroll_keys if len(lines) > size.height > 1 else None
         room = size.height
@@ -112,7 +117,7 @@ class Detail(Widget):
 
     def _line_count(self, width: int) -> int:
         """Return the number of lines at this width."""
-        return len(list(self._lines(Size(width, _PLENTY))))
+        return len(list(self._lines(Size(width, _AUTO_HEIGHT_LINES))))
 
     def render(self) -> Content:
         """Return all lines."""
@@ -149,7 +154,7 @@ class Detail(Widget):
 
 
 def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:
-    """Show a symbol and a sentence, wrapped to this width."""
+    """Return a symbol followed by a sentence, wrapped to this width."""
     first, *more = wrap_text(text, width - 4) or [""]
     return [
         ((" ", TextRole.PLAIN), sign, (f" {first}", TextRole.PLAIN)),
@@ -158,7 +163,7 @@ def note_lines(sign: Span, text: str, width: int = 10_000) -> list[Spans]:
 
 
 def heading(text: str, note: str = "") -> Spans:
-    """Show the heading of a section in a panel."""
+    """Return the heading of a section in a panel, with an optional dimmed note."""
     if note:
         note = f"   {note}"
     return (f" {text}", TextRole.HEADING), (note, TextRole.MUTED)
@@ -179,7 +184,10 @@ def in_columns(blocks: Sequence[Sequence[Spans]], width: int) -> list[Spans]:
 
 
 def fact_lines(pairs: Iterable[tuple[str, str]], width: int = 0) -> list[Spans]:
-    """Show names and their values, short ones in two columns. Without a width, nothing is wrapped."""
+    """Return aligned names and values, short ones in two columns. Pairs without a value are left out.
+
+    With a width of 0, nothing is wrapped.
+    """
     facts = [(name, value) for name, value in pairs if value]
     margin = max((len(name) for name, _ in facts), default=0) + 2
     column_width = 0

@@ -1,4 +1,8 @@
-"""A table without a heading, in which the selected row has more lines right below it."""
+"""A table without a heading that shows extra lines, an explanation, directly below the selected row.
+
+The problem lists use it to expand the selected problem. It overrides the methods of `Table` that map screen lines to
+rows, because the explanation pushes the later rows down. `self._shown` is the base class's list of visible items.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ Item = TypeVar("Item")
 
 
 class ExplainedTable(Table[Item]):
-    """`explain` returns the lines below an item, for a width."""
+    """A `Table` whose `explain` callback takes the selected item and a width, and returns the lines below it."""
 
     def __init__(
         self, identity: Callable[[Item], Hashable], explain: Callable[[Item, int], Sequence[Spans]], *, id: str
@@ -25,7 +29,7 @@ class ExplainedTable(Table[Item]):
         self._explanation: Sequence[Spans] = ()
 
     def explain_again(self) -> None:
-        """Make the lines below the selected item again."""
+        """Rebuild the explanation of the selected item, and redraw."""
         self._measure()
         self.refresh()
 
@@ -39,18 +43,21 @@ class ExplainedTable(Table[Item]):
         return len(self._shown) + len(self._explanation)
 
     def _measure(self) -> None:
+        """Rebuild the explanation, and set the scrollable height to include it."""
         self._explanation = ()
         if self.cursor < len(self._shown):
             self._explanation = self._explain(self._shown[self.cursor], self.size.width - self.scrollbar_size_vertical)
         self.virtual_size = Size(self.size.width, self._line_count or len(self._empty_lines))
 
     def _row_at(self, y: int) -> int:
+        """Return the index of the row at a screen line. The explanation counts as part of the selected row."""
         line = y + self.scroll_offset.y
         if line <= self.cursor:
             return line
         return max(self.cursor, line - len(self._explanation))
 
     def _line_at(self, y: int, scrolled: int) -> Strip:
+        """Draw screen line `y`, given that `scrolled` lines are above the visible area."""
         below_cursor = y + scrolled - self.cursor - 1
         if below_cursor < 0:
             return super()._line_at(y, scrolled)

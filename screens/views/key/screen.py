@@ -291,7 +291,10 @@ def _rows_meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tu
 
 
 def _selected_by_text(row_filter: Filter, row: KeyRow) -> bool:
-    """Return whether the terms select a key, whatever the attributes are that its token does not report."""
+    """Return whether a filter's text terms select a key.
+
+    If the token does not report some attributes, the key must match both with and without them.
+    """
     variants = [row]
     if unreported := unreported_attributes(row.key):
         key = replace(row.key, attributes=row.key.attributes | unreported)
@@ -355,7 +358,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the step for the selected key; if the keys cannot be read without a client host, to add one."""
+        """Return the fix for the selected key. If reading keys needs a client host, the fix is to add one."""
         return missing_host_fix(self) or super().selected_fix
 
     @property

@@ -277,7 +277,7 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the fix of the shown path; after a failed test, or on an open path, the step that is due."""
+        """Return the fix for the shown path if it is blocked, else the next step of another kind of problem."""
         pair = self.pair
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)

@@ -1,7 +1,9 @@
-"""What a check of a real cluster compared, and AWS's counts for each HSM.
+"""The Sync tab's rows and panes for a real cluster: what a check compared, and AWS's counts for each HSM.
 
-To its clients a cluster is one token, so no cell can name an HSM that lacks a key. Only the counts are known for each
-HSM.
+To its clients a cluster is one token, so no cell can name the HSM that lacks a key. The evidence in a `CoverageReport`
+is indirect: the *coverage* that `cloudhsm-cli` reports for each key and user ("full" if it is on every HSM),
+CloudWatch's counts for each HSM, and audit logs. A `Clue` is one piece of evidence, with a title, a sentence and its
+source. `SyncScreen` shows the results.
 """
 
 from __future__ import annotations
@@ -38,17 +40,18 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, HsmCounts
 
 _METRICS = {KEY_METRIC: "Key counts", USER_METRIC: "User counts"}
-_CAUSES = {
+_RESULT_BY_CAUSE = {
     "missing": "not on every HSM",
     "lost": "not on every HSM",
     "half deleted": "deleted on some HSMs",
     "different": "different key value",
 }
+"""The text of the RESULT column for each cause of a finding."""
 _CLI = "cloudhsm-cli"
 
 
 class Compared(NamedTuple):
-    """A row: a finding, things of one kind that agree or were not seen, or one key that agrees."""
+    """One table row: a finding, a summary of one kind of item (such as all users), or a single key that agrees."""
 
     mark: Mark
     name: str
@@ -56,22 +59,22 @@ class Compared(NamedTuple):
     kind: EvidenceKind
     finding: CoverageFinding | None = None
     reference: str = ""
-    """The reference of a single key that agrees."""
+    """The HSM's reference of the key, if the row is a single key that agrees; else empty."""
 
     @property
     def identity(self) -> tuple[object, ...]:
-        """Return the value that identifies the row in the next check."""
+        """Return the value by which the cursor finds this row again after the next check."""
         if self.finding:
             return self.finding.identity
         return (self.kind, self.mark, self.reference)
 
 
-def _drawn_name(row: Compared) -> Spans:
+def _name_cell(row: Compared) -> Spans:
     name_role = TextRole.STRONG if row.finding else TextRole.PLAIN
     return sign(row.mark), (f" {row.name}", name_role)
 
 
-def _drawn_result(row: Compared) -> Spans:
+def _result_cell(row: Compared) -> Spans:
     if row.mark is Mark.REPORTED:
         return ((row.result, TextRole.PLAIN),)
     return ((row.result, role(row.mark)),)
@@ -81,14 +84,14 @@ COLUMNS: tuple[TableColumn[Compared], ...] = (
     TableColumn(
         heading=("ITEM",),
         text=lambda row: row.name,
-        draw=_drawn_name,
+        draw=_name_cell,
         width=22,
         grows=True,
     ),
     TableColumn(
         heading=("RESULT",),
         text=lambda row: row.result,
-        draw=_drawn_result,
+        draw=_result_cell,
         width=20,
         fills=True,
     ),
@@ -102,18 +105,18 @@ def finding_row(finding: CoverageFinding) -> Compared:
         name = f"User {name}"
     elif finding.kind is EvidenceKind.CONNECTION:
         name = f"Connection: {name}"
-    result = _CAUSES.get(finding.cause, finding.says)
+    result = _RESULT_BY_CAUSE.get(finding.cause, finding.says)
     return Compared(finding.severity.mark, name, result, finding.kind, finding)
 
 
 def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compared]:
-    """Yield the findings, then the rest. `unfolded` lists the keys that agree one by one."""
+    """Yield a row for each finding, then for each kind of item. `unfolded` lists the agreeing keys one by one."""
     yield from map(finding_row, report.findings)
     for item in report.compared:
         kind = item.kind
         if unfolded and item.checked and kind is EvidenceKind.KEY:
-            with_problem = {reference for problem in report.problems for reference in problem.references}
-            for key in (key for key in report.evidence.keys or () if key.reference not in with_problem):
+            problem_references = {reference for problem in report.problems for reference in problem.references}
+            for key in (key for key in report.evidence.keys or () if key.reference not in problem_references):
                 yield Compared(Mark.REPORTED, key.label or key.reference, item.result, kind, None, key.reference)
         else:
             mark = Mark.REPORTED if item.checked else Mark.UNPROVEN
@@ -123,14 +126,16 @@ def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compare
 def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
     """Yield the evidence for a row without a finding."""
     if row.mark is not Mark.REPORTED:
-        yield _unseen(row, evidence)
+        yield _not_checked_clue(row, evidence)
     else:
-        reached = f"{evidence.host} was connected to {evidence.connected} of {counted(len(evidence.active), 'HSM')}."
+        connection_text = (
+            f"{evidence.host} was connected to {evidence.connected} of {counted(len(evidence.active), 'HSM')}."
+        )
         if row.kind is EvidenceKind.QUORUM:
-            yield Clue("The HSMs need the same approvals", f'No value is "inconsistent". {reached}', _CLI)
+            yield Clue("The HSMs need the same approvals", f'No value is "inconsistent". {connection_text}', _CLI)
         else:
             whose = "Its" if row.reference else "Their"
-            says = f'{whose} cluster-coverage is "full". {reached}'
+            says = f'{whose} cluster-coverage is "full". {connection_text}'
             yield Clue(f"Found {row.result}", says, _CLI)
     metric = {EvidenceKind.KEY: KEY_METRIC, EvidenceKind.USER: USER_METRIC}.get(row.kind, "")
     if counts := evidence.counts.get(metric):
@@ -143,7 +148,8 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
             yield Clue(f"The {row.kind} counts differ", f"{metric} is between {low:,} and {high:,}.", "CloudWatch")
 
 
-def _unseen(row: Compared, evidence: ClusterEvidence) -> Clue:
+def _not_checked_clue(row: Compared, evidence: ClusterEvidence) -> Clue:
+    """Return the explanation of why a row's items were not checked."""
     if row.kind is EvidenceKind.KEY and evidence.keys is not None:
         reasons = "; ".join(f"{other.user}: {other.why}" for other in evidence.unlisted)
         says = f"A crypto user lists only its own, shared and public keys. Not listed: {reasons}."
@@ -157,27 +163,27 @@ def row_members(row: Compared, report: CoverageReport) -> Sequence[str]:
     evidence = report.evidence
     if row.mark is not Mark.REPORTED or row.kind is EvidenceKind.KEY:
         return ()
-    with_problem = {name for problem in report.problems for name in (problem.references or (problem.name,))}
+    problem_names = {name for problem in report.problems for name in (problem.references or (problem.name,))}
     if row.kind is EvidenceKind.USER:
-        return [f"{user.name} ({user.role})" for user in evidence.users or () if user.name not in with_problem]
+        return [f"{user.name} ({user.role})" for user in evidence.users or () if user.name not in problem_names]
     if row.kind is EvidenceKind.ANCHOR:
-        return [anchor.reference for anchor in evidence.anchors or () if anchor.reference not in with_problem]
+        return [anchor.reference for anchor in evidence.anchors or () if anchor.reference not in problem_names]
     return [f"{service}: {value or 'off'}" for service, value in (evidence.values or {}).items()]
 
 
 def key_logs(report: CoverageReport) -> Mapping[str, Sequence[tuple[str, AuditEntry]]]:
     """Return what each HSM logged about the keys that differ, by their reference, newest first."""
-    wanted = {reference for problem in report.problems for reference in problem.references}
+    problem_references = {reference for problem in report.problems for reference in problem.references}
     by_reference: dict[str, list[tuple[str, AuditEntry]]] = {}
     for hsm_id, entries in report.evidence.logs.items():
         for entry in entries:
-            for reference in wanted.intersection(f"0x{handle:016x}" for handle in entry.handles):
+            for reference in problem_references.intersection(f"0x{handle:016x}" for handle in entry.handles):
                 by_reference.setdefault(reference, []).append((hsm_id, entry))
     return {name: sorted(entries, key=lambda pair: pair[1].at, reverse=True) for name, entries in by_reference.items()}
 
 
 def log_lines(entries: Sequence[tuple[str, AuditEntry]], height: int) -> list[Spans]:
-    """Show as many entries of audit logs as fit."""
+    """Return as many audit log entries as fit into `height` lines. Each entry comes with its HSM's id."""
     lines: list[Spans] = []
     for hsm_id, entry in entries[: max(0, height - 2)]:
         response = entry.response if entry.code else ""
@@ -190,25 +196,27 @@ def log_lines(entries: Sequence[tuple[str, AuditEntry]], height: int) -> list[Sp
     return []
 
 
-def hsm_lines(report: CoverageReport, hsms: Sequence[HsmCounts], known: KnownProblems, room: Size) -> Iterator[Spans]:
+def hsm_lines(
+    report: CoverageReport, hsms: Sequence[HsmCounts], known_problems: KnownProblems, room: Size
+) -> Iterator[Spans]:
     """Show CloudWatch's counts, a line for each HSM; if not all fit, the worst ones and a count of the others."""
     most_keys = max((hsm.keys or 0 for hsm in hsms), default=0)
     most_users = max((hsm.users or 0 for hsm in hsms), default=0)
-    marked = [
-        (sign_of(hsm_subject(hsm.hsm_id), known, _counts_mark(hsm, most_keys, most_users)), hsm)
+    marked_hsms = [
+        (sign_of(hsm_subject(hsm.hsm_id), known_problems, _counts_mark(hsm, most_keys, most_users)), hsm)
         for hsm in sorted(hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
     ]
-    folded: list[tuple[Mark, HsmCounts]] = []
-    if len(marked) >= room.height:
-        marked.sort(key=lambda pair: rank(pair[0]))
-        fitting = max(0, room.height - 2)
-        folded = marked[fitting:]
-        marked = marked[:fitting]
+    hidden_hsms: list[tuple[Mark, HsmCounts]] = []
+    if len(marked_hsms) >= room.height:
+        marked_hsms.sort(key=lambda pair: rank(pair[0]))
+        visible_count = max(0, room.height - 2)
+        hidden_hsms = marked_hsms[visible_count:]
+        marked_hsms = marked_hsms[:visible_count]
     width = max((len(hsm.hsm_id) for hsm in hsms), default=0)
-    plot = min(60, room.width - width - 24)
-    gaps = "Gap in keys, last hour" if plot >= 22 else "Gap, 1 h"
-    yield ((f" {'HSM':<{width + 2}}  AZ    Keys  Users  {gaps}", TextRole.MUTED),)
-    for mark, hsm in marked:
+    plot_width = min(60, room.width - width - 24)
+    plot_heading = "Gap in keys, last hour" if plot_width >= 22 else "Gap, 1 h"
+    yield ((f" {'HSM':<{width + 2}}  AZ    Keys  Users  {plot_heading}", TextRole.MUTED),)
+    for mark, hsm in marked_hsms:
         if is_problem(mark):
             name_role = role(mark)
         else:
@@ -223,19 +231,20 @@ def hsm_lines(report: CoverageReport, hsms: Sequence[HsmCounts], known: KnownPro
             users_role = role(mark)
         yield (
             *(SPACE, sign(mark), (f" {hsm.hsm_id:<{width}}", name_role), (f"  {hsm.zone[-2:]:<2}", TextRole.MUTED)),
-            (f"{_number(hsm.keys):>8}", keys_role),
-            (f"{_number(hsm.users):>7}  ", users_role),
-            *_gaps(report, hsm, plot),
+            (f"{_count_text(hsm.keys):>8}", keys_role),
+            (f"{_count_text(hsm.users):>7}  ", users_role),
+            *_gap_plot(report, hsm, plot_width),
         )
-    if folded:
-        mark = folded[0][0]
+    if hidden_hsms:
+        mark = hidden_hsms[0][0]
         key_count = ""
         if mark is Mark.REPORTED:
             key_count = f" with {counted(most_keys, 'key')} each"
-        yield SPACE, sign(mark), (f" {counted(len(folded), 'more HSM')}{key_count}", TextRole.MUTED)
+        yield SPACE, sign(mark), (f" {counted(len(hidden_hsms), 'more HSM')}{key_count}", TextRole.MUTED)
 
 
 def _counts_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
+    """Return an HSM's status symbol. `keys` and `users` are the highest counts among all HSMs."""
     if hsm.suspected:
         return Mark.BAD
     if hsm.keys is None:
@@ -245,13 +254,13 @@ def _counts_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
     return Mark.ATTENTION
 
 
-def _number(count: int | None) -> str:
+def _count_text(count: int | None) -> str:
     if count is None:
         return "?"
     return f"{count:,}"
 
 
-def _gaps(report: CoverageReport, hsm: HsmCounts, width: int) -> Iterator[Span]:
+def _gap_plot(report: CoverageReport, hsm: HsmCounts, width: int) -> Iterator[Span]:
     """Plot the minutes in which the HSM had fewer keys than the fullest one; those without a value are dots."""
     if (now := report.evidence.at) and width > 0:
         bars = over_time(hsm.gaps, now - timedelta(hours=1), now, width)

@@ -1,4 +1,9 @@
-"""Draw the chain of evidence behind a finding, the ways to check, and the earlier checks."""
+"""Draws three panes of the Sync tab: the evidence for a finding, other ways to check, and earlier checks.
+
+A finding's evidence is a chain of `Clue`s, each with a title, a sentence (`says`) and a source. A clue whose source is
+"inferred" is hsmctl's own conclusion. `SyncScreen` calls these functions with the size of a pane, and they return as
+much as fits, as lines of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +23,11 @@ from hsmctl.sync.rules.verdict import SyncVerdict
 
 _INFERRED = "inferred"
 _SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}
+"""The labels of clue sources that are not worded as "reported by …"."""
 
 
 def finding_lines(finding: CoverageFinding, room: Size) -> list[Spans]:
-    """Show the facts, the evidence and the conclusion. The less room, the less is shown beside the conclusion."""
+    """Return a finding's facts, evidence and conclusion. With less room, more is left out; the conclusion stays."""
     source = "CloudWatch" if finding.source is EvidenceLevel.CONTROL else "cloudhsm-cli"
     sentence = finding.says[:1].upper() + finding.says[1:]
     clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", sentence, source),)
@@ -29,21 +35,26 @@ def finding_lines(finding: CoverageFinding, room: Size) -> list[Spans]:
     since = ""
     if finding.since:
         since = f"{finding.since:%Y-%m-%d %H:%M} UTC"
-    named = ((name.capitalize(), value) for name, value in finding.facts)
+    named_facts = ((name.capitalize(), value) for name, value in finding.facts)
     facts = [
         line
-        for pair in (*named, ("Since", since), ("Effect", finding.effect))
+        for pair in (*named_facts, ("Since", since), ("Effect", finding.effect))
         for line in fact_lines([(pair[0].ljust(6), pair[1])], room.width)
     ]
-    whole = clue_lines(clues, mark, room.width)
-    forms = [whole, clue_lines(clues, mark, room.width, short=True)]
+    full_evidence = clue_lines(clues, mark, room.width)
+    layouts = [full_evidence, clue_lines(clues, mark, room.width, short=True)]
     if facts:
-        forms.insert(0, [*facts, (), *whole])
-    return next((form for form in forms if len(form) <= room.height), clue_lines(clues[-1:], mark, room.width))
+        layouts.insert(0, [*facts, (), *full_evidence])
+    return next((layout for layout in layouts if len(layout) <= room.height), clue_lines(clues[-1:], mark, room.width))
 
 
 def clue_lines(clues: Sequence[Clue], mark: Mark, width: int, *, short: bool = False) -> list[Spans]:
-    """Show numbered clues on a line that leads to the conclusion, which has this sign."""
+    """Return the clues as a numbered chain, connected by a vertical line.
+
+    Args:
+        mark: The symbol and colour of an inferred conclusion.
+        short: Whether to show only the titles, except for the last clue.
+    """
     lines: list[Spans] = []
     for number, clue in enumerate(clues, 1):
         last = number == len(clues)
@@ -88,7 +99,7 @@ def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
 
 
 def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
-    """Show other ways to check, each with what it adds."""
+    """Return the other ways to check. Each option is a UI command and its description."""
     blocks = [
         [(SPACE, (line, TextRole.ACCENT)), *wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), room.width)]
         for line, says in options
@@ -101,13 +112,13 @@ def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
     return [line for block in blocks for line in block]
 
 
-def _result(check: PastCheck) -> str:
+def _result_word(check: PastCheck) -> str:
     return "No differences" if check.passed else check.verdict.capitalize()
 
 
 def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
-    """Show the earlier checks, newest first; those in a row with the same result share an entry."""
-    runs = groupby(reversed(past), key=_result)
+    """Yield the earlier checks, newest first. Consecutive checks with the same result share one line."""
+    runs = groupby(reversed(past), key=_result_word)
     for _, (word, run) in zip(range(room.height), runs, strict=False):
         newest, *older = run
         since = ""

@@ -1,7 +1,9 @@
-"""The key matrix, where HSMs or tokens can be read one by one, and what each of them holds of the selected key.
+"""The Sync tab's key matrix, with a row for each key and a cell for each replica, and its detail panes.
 
-They are numbered in the order of the check and grouped by zone. Keys that agree are combined into one row, which still
-shows those that could not be read.
+A *replica* is an HSM or a PKCS#11 token whose keys can be read separately. Replicas are numbered in the order of the
+check and grouped by zone; a table column is one zone, and the *pitch* is the width of one replica in it. Keys that
+agree are combined into one row, which still shows the replicas that could not be read. The input is a `SyncCheck`,
+whose `judgement` holds the comparison so far.
 """
 
 from __future__ import annotations
@@ -36,34 +38,34 @@ from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
 
 _MARKS = {cell: cell.mark for cell in Cell} | {Cell.UNPROVEN: Mark.REPORTED}
-"""A key without a check value is still there with the same metadata; the details say how it is known."""
-_WORDS = {Cell.UNPROVEN: "present", Cell.REPORTED: "same", Cell.PROVED: "verified", Cell.HEALING: "copying"}
-_NAMED = 28
+"""The symbol of each cell state. A key that could be compared only by its metadata still gets a tick."""
+_CELL_LABELS = {Cell.UNPROVEN: "present", Cell.REPORTED: "same", Cell.PROVED: "verified", Cell.HEALING: "copying"}
+_OTHER_COLUMNS_WIDTH = 28
 """Width of the columns beside a replica's name and its chart."""
-_LEAST = 8
+_MIN_CHECKS_SHOWN = 8
 """Smallest number of checks shown for each replica."""
 _CHECKS = "Checks"
 
 
-def replica_lines(check: SyncCheck, known: KnownProblems, room: Size) -> Sequence[Spans]:
+def replica_lines(check: SyncCheck, known_problems: KnownProblems, room: Size) -> Sequence[Spans]:
     """Show each replica with its earlier results and problems; tiles if there are too many."""
     marks_by_replica = {}
     if len(check.past) > 1:
         marks_by_replica = {spark.replica: spark.marks for spark in sparks(check.past)}
     if not marks_by_replica or len(check.replicas) + 1 > room.height:
-        return tile_lines(replica_tiles(check, known), room)
+        return tile_lines(replica_tiles(check, known_problems), room)
     names = zone_names(replica.group for replica in check.replicas)
     width = max(len(replica.name) for replica in check.replicas)
     reasons = check.judgement.reasons if check.judgement else {}
-    chart_room = room.width - _NAMED - width
+    chart_room = room.width - _OTHER_COLUMNS_WIDTH - width
     if reasons:
         chart_room -= max(map(len, reasons.values())) + 2
-    columns = max(_LEAST, chart_room)
-    past = min(columns, max(len(_CHECKS), *map(len, marks_by_replica.values())))
+    max_checks = max(_MIN_CHECKS_SHOWN, chart_room)
+    chart_width = min(max_checks, max(len(_CHECKS), *map(len, marks_by_replica.values())))
     lines: list[Spans] = [((f"      {_title(check.noun):<{width}}  AZ          Keys  {_CHECKS}", TextRole.MUTED),)]
     for number, replica in enumerate(check.replicas, 1):
-        mark = sign_of(hsm_subject(replica.name), known, replica_mark(replica.name, check))
-        marks = marks_by_replica.get(replica.name, "")[-columns:]
+        mark = sign_of(hsm_subject(replica.name), known_problems, replica_mark(replica.name, check))
+        marks = marks_by_replica.get(replica.name, "")[-max_checks:]
         always_passed = marks.strip("▁ ") == ""
         if rank(mark) <= rank(Mark.PENDING):
             name_role = role(mark)
@@ -77,20 +79,21 @@ def replica_lines(check: SyncCheck, known: KnownProblems, room: Size) -> Sequenc
                 (f" {replica.name:<{width}}", name_role),
                 (f"  {names[replica.group]:<4}", TextRole.MUTED),
                 (f"  {key_count(check, replica.name):>10}  ", TextRole.PLAIN),
-                (f"{marks:<{past}}", chart_role),
+                (f"{marks:<{chart_width}}", chart_role),
                 (f"  {reasons.get(replica.name, '')}", TextRole.PLAIN),
             )
         )
     return lines
 
 
-_FEW = 4
+_MAX_NAMED_REPLICAS = 4
 """Largest number of replicas shown by name; of more, only the numbers are shown."""
-_WORD = 11
-_TIE = "\N{NO-BREAK SPACE}"
+_STATE_WIDTH = 11
+_NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 """Stands between a replica's number and name, so that a line break does not separate them."""
 
 Held = tuple[Key, ...]
+"""The objects that one replica has under a key's identity: none, one, or several duplicates."""
 
 
 def _title(noun: str) -> str:
@@ -104,41 +107,42 @@ def key_title(row: ComparedKey) -> str:
 
 
 def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: bool = False) -> list[Spans]:
-    """Show a line for each group of replicas that hold the same, worst first.
+    """Return a line for each group of replicas that hold the same version of a key, worst first.
 
-    `whole` names all replicas of large groups.
+    Args:
+        whole: Whether to name every replica of a large group, instead of giving ranges of numbers.
     """
     judgement = check.judgement
     if judgement is None:
         return []
-    held = _holdings(row, judgement)
-    usual = frozenset.intersection(*(key.attributes for keys in held for key in keys))
+    keys_by_replica = _holdings(row, judgement)
+    common_attributes = frozenset.intersection(*(key.attributes for keys in keys_by_replica for key in keys))
     numbers = {replica.name: number for number, replica in enumerate(check.replicas, 1)}
     holdings = [
-        (cell, held[index], numbers[reading.replica.name])
+        (cell, keys_by_replica[index], numbers[reading.replica.name])
         for index, (cell, reading) in enumerate(zip(row.cells, judgement.report.readings, strict=True))
     ]
     groups = [
-        (cell, _fingerprint_text(keys, usual), [number for *_, number in members])
-        for (cell, keys), members in groupby(sorted(holdings, key=_order), key=lambda holding: holding[:2])
+        (cell, _fingerprint_text(keys, common_attributes), [number for *_, number in members])
+        for (cell, keys), members in groupby(sorted(holdings, key=_holding_sort_key), key=lambda holding: holding[:2])
     ]
-    margin = max(len(shown) for _, shown, _ in groups) + 2
+    margin = max(len(fingerprint) for _, fingerprint, _ in groups) + 2
     return [
         line
-        for cell, shown, group in groups
-        for line in _lines(cell, shown.ljust(margin), _who(group, check, whole=whole), width)
+        for cell, fingerprint, group in groups
+        for line in _lines(cell, fingerprint.ljust(margin), _replica_list_text(group, check, whole=whole), width)
     ]
 
 
-def _who(group: Sequence[int], check: SyncCheck, *, whole: bool) -> str:
-    if whole or len(group) <= _FEW:
+def _replica_list_text(group: Sequence[int], check: SyncCheck, *, whole: bool) -> str:
+    if whole or len(group) <= _MAX_NAMED_REPLICAS:
         return _replica_names(group, check)
     return _replica_ranges(group, check.noun)
 
 
 def _replica_names(group: Sequence[int], check: SyncCheck) -> str:
     """Return the numbers and names of the replicas."""
-    return ", ".join(f"{number:02}{_TIE}{check.replicas[number - 1].name}" for number in group)
+    return ", ".join(f"{number:02}{_NO_BREAK_SPACE}{check.replicas[number - 1].name}" for number in group)
 
 
 def _replica_ranges(group: Sequence[int], noun: str) -> str:
@@ -161,30 +165,30 @@ def _holdings(row: ComparedKey, judgement: CheckSummary) -> Sequence[Held]:
     return [() if cell is Cell.UNREADABLE else keys for cell in row.cells]
 
 
-def _order(holding: tuple[Cell, Held, int]) -> tuple[int, str, int]:
+def _holding_sort_key(holding: tuple[Cell, Held, int]) -> tuple[int, str, int]:
     cell, held, number = holding
     return rank(_MARKS[cell]), repr(held), number
 
 
-def _lines(cell: Cell, shown: str, replicas: str, width: int) -> Iterable[Spans]:
-    """Show symbol, word, fingerprint and replicas."""
+def _lines(cell: Cell, fingerprint: str, replicas: str, width: int) -> Iterable[Spans]:
+    """Yield the lines of one group of replicas: symbol, state, fingerprint and the replicas' names."""
     mark = _MARKS[cell]
-    word = f" {_WORDS.get(cell, cell):<{_WORD}}"
-    room = max(20, width - 3 - len(word) - len(shown))
-    first, *more = (line.replace(_TIE, " ") for line in wrap(replicas, room, break_on_hyphens=False) or [""])
-    yield (" ", TextRole.PLAIN), sign(mark), (word, role(mark)), (shown, TextRole.MUTED), (first, TextRole.PLAIN)
-    margin = " " * (2 + len(word) + len(shown))
+    word = f" {_CELL_LABELS.get(cell, cell):<{_STATE_WIDTH}}"
+    room = max(20, width - 3 - len(word) - len(fingerprint))
+    first, *more = (line.replace(_NO_BREAK_SPACE, " ") for line in wrap(replicas, room, break_on_hyphens=False) or [""])
+    yield (" ", TextRole.PLAIN), sign(mark), (word, role(mark)), (fingerprint, TextRole.MUTED), (first, TextRole.PLAIN)
+    margin = " " * (2 + len(word) + len(fingerprint))
     yield from (((margin + line, TextRole.PLAIN),) for line in more)
 
 
-def _fingerprint_text(held: Held, usual: frozenset[str]) -> str:
+def _fingerprint_text(held: Held, common_attributes: frozenset[str]) -> str:
     """Return the fingerprint, its source, and attributes that not every replica has."""
     if not held:
         return ""
-    prints = "+".join(map(_short_digest, held))
+    digests = "+".join(map(_short_digest, held))
     origins = "+".join(dict.fromkeys(map(_digest_origin, held)))
-    unusual = sorted({name for key in held for name in key.attributes} - usual)
-    return " ".join((prints, origins, *(f"+{name}" for name in unusual)))
+    unusual = sorted({name for key in held for name in key.attributes} - common_attributes)
+    return " ".join((digests, origins, *(f"+{name}" for name in unusual)))
 
 
 def _short_digest(key: Key) -> str:
@@ -197,10 +201,10 @@ def _digest_origin(key: Key) -> str:
     return key.material.kind if key.material else "no fingerprint"
 
 
-_FIXED = 20 + 12 + 6 + 4
+_LEADING_COLUMNS_WIDTH = 20 + 12 + 6 + 4
 """Least width of the columns before the replicas."""
 _PITCHES = (17, 13, 9, 3)
-"""Widths of a replica's column, from wide to narrow; else 1."""
+"""The possible widths of a replica's cell, widest first. If none fits, the width is 1."""
 _NAME_FROM_WIDTH = 9
 """From this width on, the heading shows the replica's name."""
 
@@ -223,32 +227,32 @@ def matrix_rows(check: SyncCheck, *, unfolded: bool) -> Sequence[Line]:
 
 
 def row_identity(line: Line) -> Hashable:
-    """Identify a row in the next check."""
+    """Return the value by which the cursor finds a row again after the next check."""
     return line.identity if isinstance(line, ComparedKey) else AgreeingKeys
 
 
 def matrix_columns(check: SyncCheck, width: int) -> tuple[TableColumn[Line], ...]:
     """Return the columns for this width."""
-    groups = _groups(check.replicas)
+    groups = _replicas_by_zone(check.replicas)
     pitch = _pitch(len(check.replicas), len(groups), width)
     names = zone_names(replica.group for replica in check.replicas)
-    indexes = _indexes(check)
+    indexes = _report_indexes(check)
     return (
-        TableColumn(heading=("KEY",), text=_name, draw=_key, width=20, grows=True),
-        TableColumn(heading=("TYPE",), text=_type, role=TextRole.MUTED, width=12),
-        TableColumn(heading=("STATE",), text=_state, role=TextRole.MUTED, width=11, from_width=110),
-        TableColumn(heading=("COPIES",), text=lambda line: _copies(line, indexes), width=6, align_right=True),
+        TableColumn(heading=("KEY",), text=_row_name, draw=_key_cell, width=20, grows=True),
+        TableColumn(heading=("TYPE",), text=_type_text, role=TextRole.MUTED, width=12),
+        TableColumn(heading=("STATE",), text=_state_text, role=TextRole.MUTED, width=11, from_width=110),
+        TableColumn(heading=("COPIES",), text=lambda line: _copies_text(line, indexes), width=6, align_right=True),
         *(_replica_column(members, indexes, names[members[0][1].group], pitch) for members in groups),
     )
 
 
-def _groups(replicas: Sequence[Replica]) -> list[list[tuple[int, Replica]]]:
+def _replicas_by_zone(replicas: Sequence[Replica]) -> list[list[tuple[int, Replica]]]:
     """Return the numbered replicas of each zone."""
     numbered = enumerate(replicas)
     return [list(members) for _, members in groupby(numbered, key=lambda numbered: numbered[1].group)]
 
 
-def _indexes(check: SyncCheck) -> tuple[int | None, ...]:
+def _report_indexes(check: SyncCheck) -> tuple[int | None, ...]:
     """Return each replica's position in the report, or None if it has not answered."""
     positions = {}
     if check.report:
@@ -257,8 +261,9 @@ def _indexes(check: SyncCheck) -> tuple[int | None, ...]:
 
 
 def _pitch(replicas: int, groups: int, width: int) -> int:
+    """Return the widest cell width at which this many replicas, in this many zones, fit into `width`."""
     state_width = 12 if width >= 110 else 0
-    room = (width - _FIXED - groups - state_width) // max(1, replicas)
+    room = (width - _LEADING_COLUMNS_WIDTH - groups - state_width) // max(1, replicas)
     return next((pitch for pitch in _PITCHES if pitch <= room), 1)
 
 
@@ -269,14 +274,14 @@ def _replica_column(
     zone_indexes = tuple(indexes[number] for number, _ in members)
     numbers = [f"{number + 1:02}" for number, _ in members]
     if pitch >= _NAME_FROM_WIDTH:
-        below = tuple(
+        subheadings = tuple(
             "".join(text.ljust(pitch) for text in texts)
             for texts in (numbers, [shortened(replica.name, pitch - 1) for _, replica in members])
         )
     elif pitch > 1:
-        below = ("".join(number.ljust(pitch) for number in numbers),)
+        subheadings = ("".join(number.ljust(pitch) for number in numbers),)
     else:
-        below = ("".join(number[0] for number in numbers), "".join(number[1] for number in numbers))
+        subheadings = ("".join(number[0] for number in numbers), "".join(number[1] for number in numbers))
     width = pitch * len(members)
     if not members[0][1].group:  # tokens without a site
         title = ""
@@ -285,17 +290,17 @@ def _replica_column(
     else:
         title = zone
 
-    def saved(line: Line) -> dict[str, str]:
+    def values_to_save(line: Line) -> dict[str, str]:
         cells = _cells(line, zone_indexes)
         return {replica.name: str(cell or "asked") for (_, replica), cell in zip(members, cells, strict=True)}
 
     return TableColumn(
-        heading=(title, *below),
+        heading=(title, *subheadings),
         text=lambda _: "",
-        draw=lambda line: _drawn(_cells(line, zone_indexes), pitch),
+        draw=lambda line: _cell_spans(_cells(line, zone_indexes), pitch),
         width=width,
         sortable=False,
-        saved=saved,
+        saved=values_to_save,
     )
 
 
@@ -305,7 +310,7 @@ def _cells(line: Line, indexes: tuple[int | None, ...]) -> tuple[Cell | None, ..
 
 
 @lru_cache(maxsize=4096)
-def _drawn(cells: tuple[Cell | None, ...], pitch: int) -> Spans:
+def _cell_spans(cells: tuple[Cell | None, ...], pitch: int) -> Spans:
     """Draw the symbols; without space between them, equal neighbours are drawn together."""
     marks = [Mark.PENDING if cell is None else _MARKS[cell] for cell in cells]
     if pitch == 1:
@@ -313,34 +318,34 @@ def _drawn(cells: tuple[Cell | None, ...], pitch: int) -> Spans:
     return tuple(span for mark in marks for span in (sign(mark), (" " * (pitch - 1), TextRole.PLAIN)))
 
 
-def _name(line: Line) -> str:
+def _row_name(line: Line) -> str:
     if isinstance(line, ComparedKey):
         return str(line.identity)
-    return _agreeing(line)
+    return _agreeing_keys_text(line)
 
 
-def _agreeing(keys: AgreeingKeys) -> str:
+def _agreeing_keys_text(keys: AgreeingKeys) -> str:
     verb = "agrees" if keys.count == 1 else "agree"
     return f"{counted(keys.count, 'key')} {verb}"
 
 
-def _key(line: Line) -> Spans:
+def _key_cell(line: Line) -> Spans:
     mark = _MARKS[line.worst]
     name_role = TextRole.STRONG if is_problem(mark) else TextRole.PLAIN
-    return sign(mark), (f" {_name(line)}", name_role)
+    return sign(mark), (f" {_row_name(line)}", name_role)
 
 
-def _type(line: Line) -> str:
+def _type_text(line: Line) -> str:
     return line.algorithm if isinstance(line, ComparedKey) else ""
 
 
-def _state(line: Line) -> str:
+def _state_text(line: Line) -> str:
     if isinstance(line, ComparedKey):
-        return _WORDS.get(line.worst, line.worst)
+        return _CELL_LABELS.get(line.worst, line.worst)
     return ""
 
 
-def _copies(line: Line, indexes: tuple[int | None, ...]) -> str:
+def _copies_text(line: Line, indexes: tuple[int | None, ...]) -> str:
     """Return the number of copies and of replicas."""
     return f"{_count_copies(_cells(line, indexes))}/{len(indexes)}"
 

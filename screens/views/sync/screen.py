@@ -1,6 +1,12 @@
-"""The Sync tab: whether anything is missing on an HSM, the evidence for it, and the next steps.
+"""The Sync tab: whether a key or user is missing on an HSM, the evidence for it, and the next steps.
 
-It lists what a real cluster reports. Where HSMs or tokens were read one by one, the list is the key matrix.
+It shows the last `SyncCheck`, which comes in two forms. For a real cluster, `check.coverage` holds what `cloudhsm-cli`
+and CloudWatch report, and the rows are `Compared` items. If HSMs or tokens (*replicas*) were read one by one,
+`check.judgement` holds their comparison, and the table is the key matrix. Before any check, it lists the stored open
+problems.
+
+A `Repair` is the list of steps that resolves a finding. A *hold* is a stored mark that blocks deletions in the cluster
+meanwhile.
 """
 
 from __future__ import annotations
@@ -99,7 +105,7 @@ _CHECK_AGAIN = NextStep(
     Command("sync check", cluster=SAME_CLUSTER),
     due=True,
 )
-_KEEP = "Do not delete any copy of the key, and do not recreate it."
+_KEEP_COPIES_CAUTION = "Do not delete any copy of the key, and do not recreate it."
 
 
 class SyncScreen(ClusterOrTokenScreen):
@@ -139,9 +145,10 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def check(self) -> SyncCheck:
-        """Return the last check; without its results where the open problems are shown instead.
+        """Return the last check, without its results if the open problems are to be shown instead.
 
-        That is so if they are outdated, and if a repair's step has read each HSM: its matrix would change the layout.
+        That is the case if the results are outdated. It is also the case if a repair step has read each HSM, because
+        its matrix would change the layout in the middle of the repair.
         """
         check = super().check.current
         is_step = check.through_host and not (check.options and check.options.via == EACH_HSM)
@@ -174,13 +181,13 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the step that is due, of the selected finding or the worst one."""
+        """Return the repair step that is due for the selected finding, or else for the worst one."""
         _, repair = self._repair()
         return repair.due.fix if repair else NO_FIX
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         fold_label = "fold keys" if self._unfolded else "all keys"
         commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
         if self.selected_fix.command:
@@ -189,7 +196,7 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Never reload unasked, because a check logs in."""
+        """Always False: a check logs in to the HSMs, so it is not repeated on a timer."""
         return False
 
     def body(self) -> ComposeResult:
@@ -215,16 +222,16 @@ class SyncScreen(ClusterOrTokenScreen):
         return "PKCS#11"
 
     def show(self) -> None:
-        """Show the check, complete or not."""
+        """Show the check, even while it is running. The rows are rebuilt only if their inputs have changed."""
         check = self.check
         self.verdict.draw(self._verdict)
         is_repair = self.has_class("-repair")
         counts = self._count_report()
         hsm_ids = [hsm.hsm_id for hsm in self.cluster.hsms] if self.cluster else []
         findings = check.coverage or check.judgement or self._stored_findings()
-        made_from = (findings, counts, hsm_ids, check.waiting_for, check.running, is_repair)
-        if made_from != self._rows_made_from:
-            self._rows_made_from = made_from
+        row_inputs = (findings, counts, hsm_ids, check.waiting_for, check.running, is_repair)
+        if row_inputs != self._rows_made_from:
+            self._rows_made_from = row_inputs
             self._logs = sync_coverage.key_logs(check.coverage) if check.coverage else {}
             self._counts = [hsm for hsm in counts.hsms if hsm.hsm_id in hsm_ids] if counts else ()
             self._fill()
@@ -258,7 +265,10 @@ class SyncScreen(ClusterOrTokenScreen):
         return (self.check.error,) if self.check.error else ()
 
     def reload(self) -> None:
-        """Check again after a failure, or after a change that may have been the repair; the lab does that itself."""
+        """Check again if the last check failed, or if a change may have repaired the cluster.
+
+        The second case is skipped in the lab, which is checked automatically.
+        """
         check = super().check
         if self.cluster is None:
             return
@@ -340,8 +350,8 @@ class SyncScreen(ClusterOrTokenScreen):
     def action_open(self) -> None:
         """Show the keys that agree one by one, or the details of the selected row."""
         row = self.rows.current
-        of_keys = isinstance(row, Compared) and row.kind is EvidenceKind.KEY and row.mark is Mark.REPORTED
-        if isinstance(row, AgreeingKeys) or (of_keys and not self.selected_id):
+        is_passed_key_row = isinstance(row, Compared) and row.kind is EvidenceKind.KEY and row.mark is Mark.REPORTED
+        if isinstance(row, AgreeingKeys) or (is_passed_key_row and not self.selected_id):
             self.action_all()
         else:
             self.action_describe()
@@ -366,7 +376,7 @@ class SyncScreen(ClusterOrTokenScreen):
             await self.prompt.open(f"evidence {self.arguments(ArgumentKind.BUNDLE)[0]}")
         else:
             try:
-                written = await call(partial(_write, self.session.connection, name, self.cluster, report))
+                written = await call(partial(_write_evidence_file, self.session.connection, name, self.cluster, report))
             except HsmctlError as error:
                 self.warn(error_text(error))
             else:
@@ -387,6 +397,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return tuple(_after_removal(finding) if finding.name in outdated_names else finding for finding in findings)
 
     def _fill(self) -> None:
+        """Fill the table with the key matrix or the compared items, and set its height."""
         check = self.check
         unfolded = self._unfolded or self._searching
         size = self.app.size
@@ -432,8 +443,10 @@ class SyncScreen(ClusterOrTokenScreen):
             mark, word, sentence = problem_verdict(problems[0])
             if mark is Mark.BAD and not self._is_repairing:
                 word = "unresolved"
-        elif nothing_checked and not check.running and self.cluster and (at := self.fleet.passed_at(self.cluster)):
-            mark, word, sentence = checked_earlier(at)
+        elif (
+            nothing_checked and not check.running and self.cluster and (passed_at := self.fleet.passed_at(self.cluster))
+        ):
+            mark, word, sentence = checked_earlier(passed_at)
             if self.fleet.is_checked(self.cluster):
                 mark = NO_FINDING
                 word = "passed"
@@ -479,11 +492,15 @@ class SyncScreen(ClusterOrTokenScreen):
             row = self.rows.current
         report = self.check.report
         if isinstance(row, ComparedKey) and report and row.worst in ERRORS:
-            return replace(row_finding(report, row), caution=_KEEP)
+            return replace(row_finding(report, row), caution=_KEEP_COPIES_CAUTION)
         return row.finding if isinstance(row, Compared) else None
 
     def _repair(self) -> tuple[str, Repair | None]:
-        """Return the caution and the repair of the selected finding, or else the worst; else of a problem or a hold."""
+        """Return the warning and the repair for the "Next steps" pane.
+
+        A repair with a running step comes first. Otherwise it is that of the selected finding, else of the worst
+        finding, else of an open problem or a hold. The repair is None if there is nothing to do.
+        """
         problems = self.fleet.problems.get(self._cluster_id, ())
         check = self.check
         finding = self._finding() or self._finding(first=True)
@@ -496,15 +513,19 @@ class SyncScreen(ClusterOrTokenScreen):
             return caution, listed_steps(token_steps(row, names))
         for problem in problems:
             if problem.remedy.repair and problem.remedy.repair.title and problem.remedy.repair.is_running:
-                return caution, problem.remedy.repair  # what a check finds meanwhile passes with the step
+                return caution, problem.remedy.repair  # what a check finds during the step is temporary
         if finding:
-            known = [problem for problem in problems if problem.remedy.repair and problem.about == finding.name]
-            same = [problem for problem in known if problem.discriminator == finding.identity] or known
-            is_symptom = finding.kind is EvidenceKind.CONNECTION and all(problem.follows_from for problem in same)
+            same_name = [problem for problem in problems if problem.remedy.repair and problem.about == finding.name]
+            matching_problems = [
+                problem for problem in same_name if problem.discriminator == finding.identity
+            ] or same_name
+            is_symptom = finding.kind is EvidenceKind.CONNECTION and all(
+                problem.follows_from for problem in matching_problems
+            )
             if is_symptom and (steps := _steps_of_worst(problems)):
                 return caution, steps
-            if same:
-                return caution, same[0].remedy.repair
+            if matching_problems:
+                return caution, matching_problems[0].remedy.repair
             if facts := self.fleet.facts(self.cluster):
                 return caution, repair_of_finding(with_next_steps([finding], facts.situation)[0], facts.situation)
             return caution, listed_steps((_CHECK_AGAIN,))
@@ -525,11 +546,12 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @on(Table.Moved)
     def _explain(self) -> None:
+        """Fill the "Next steps" pane with a repair, a finished repair, or else other ways to check."""
         caution, repair = self._repair()
         self._evidence_panel.entitle(self._title())
         finished = self.finished_repair
         if finished and all(problem.mark is Mark.PENDING for problem in self.subject_problems()):
-            repair = None  # a key that AWS is still copying does not take the place of the list
+            repair = None  # a key that AWS is still copying must not hide the finished repair
         self.set_class(not (repair or finished), "-quiet")
         wants_keys = self._unfolded or self._searching or (self.check.replicas and not self.check.through_host)
         self.set_class(bool(finished or (repair and repair.title)) and not wants_keys, "-repair")
@@ -545,8 +567,8 @@ class SyncScreen(ClusterOrTokenScreen):
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
-        of_cluster = self.cluster is not None
-        lab = of_cluster and self.session.conveniences.hsms_are_tokens
+        has_cluster = self.cluster is not None
+        lab = has_cluster and self.session.conveniences.hsms_are_tokens
         by_coverage = self.cluster is not None and self.session.by_coverage(self.cluster)
         has_tokens = bool(self.session.tokens) and CHECK.runs(self)
         ways = (
@@ -629,8 +651,10 @@ def _identity(row: Row) -> Hashable:
     return sync_matrix.row_identity(row)
 
 
-def _write(connection: Connection, name: str, cluster: Cluster, report: Report | CoverageReport) -> EvidenceFile:
-    """Write the file, on a thread."""
+def _write_evidence_file(
+    connection: Connection, name: str, cluster: Cluster, report: Report | CoverageReport
+) -> EvidenceFile:
+    """Write the evidence for AWS Support, with names redacted. This blocks, so it is called on a thread."""
     from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, write
 
     now = connection.clock.now()

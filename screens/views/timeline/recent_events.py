@@ -1,4 +1,9 @@
-"""The events of a cluster's last day, for the overview and the users."""
+"""Reads and draws the events of a cluster's last 24 hours, for the Overview and Users tabs.
+
+A `Timeline` merges events from sources such as CloudTrail, the HSMs' audit logs and hsmctl's journal. Its `happenings`
+are the events, oldest first, and `unread` lists the sources that failed. The `read_…` functions block, so the screens
+call them on a thread.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +27,9 @@ from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, Time
 from hsmctl.status.timeline import Timelines
 
 BACK = timedelta(days=1)
-_WHO = 12
-_ROOMY = 100
+"""How far back events are read."""
+_CALLER_WIDTH = 12
+_MIN_WIDTH_FOR_RESOURCE = 100
 """Width from which the HSM or backup of an event is named."""
 
 
@@ -38,27 +44,28 @@ class RecentEvents(NamedTuple):
 
 
 def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
-    """Read the events as their sources have them, on a thread.
+    """Read the events as their sources report them, without merging those of one action.
 
-    Raises:
-        HsmctlError: the cluster cannot be read.
+    Raises HsmctlError if the cluster cannot be read.
     """
     now = connection.clock.now()
     return connection.use(Timelines).collect(cluster_id, now - BACK, now, seconds_left())
 
 
 def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents:
-    """Read one event for each action, on a thread.
+    """Read the events, merged to one for each action and grouped for the Overview tab.
 
-    Raises:
-        HsmctlError: the cluster cannot be read.
+    Raises HsmctlError if the cluster cannot be read.
     """
     now = connection.clock.now()
     return recent(read_events(connection, cluster_id, now - BACK, now, seconds_left()))
 
 
 def recent(timeline: Timeline) -> RecentEvents:
-    """Join what applications do all day, such as generating keys, so that it does not hide everything else."""
+    """Group repeated audit log events, such as key generation, so that they do not crowd out the others.
+
+    Logins and logouts are dropped. The group with the newest event comes first.
+    """
     by_kind: dict[Hashable, list[TimelineEvent]] = {}
     for number, event in enumerate(timeline.happenings):
         kind: Hashable = number
@@ -87,21 +94,23 @@ def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Span
     time_width = max(map(len, times), default=0)
     for group, time in zip(events.groups, times, strict=False):
         event = group.members[-1]
-        what = _what(group, names_resource=room.width >= _ROOMY).replace(events.cluster_id, "this cluster")
-        left = (f" {time:>{time_width}} ", TextRole.MUTED), _sign(event), (f" {what}", TextRole.PLAIN)
+        what = _group_text(group, names_resource=room.width >= _MIN_WIDTH_FOR_RESOURCE).replace(
+            events.cluster_id, "this cluster"
+        )
+        left = (f" {time:>{time_width}} ", TextRole.MUTED), _event_symbol(event), (f" {what}", TextRole.PLAIN)
         right: Spans = ((f"{SOURCES[event.source]:<10}", TextRole.MUTED),)
         if who := event.who.rpartition("/")[2]:
-            right = (*fit_spans(((who, TextRole.PLAIN),), _WHO), SPACE, *right)
+            right = (*fit_spans(((who, TextRole.PLAIN),), _CALLER_WIDTH), SPACE, *right)
         yield apart(left, right, room.width)
 
 
-def _sign(event: TimelineEvent) -> tuple[str, TextRole]:
+def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:
     if mark := event_mark(event):
         return sign(mark)
     return SPACE
 
 
-def _what(group: EventGroup[TimelineEvent], *, names_resource: bool) -> str:
+def _group_text(group: EventGroup[TimelineEvent], *, names_resource: bool) -> str:
     event = group.members[-1]
     title = event_title(event)
     if len(group.members) > 1:

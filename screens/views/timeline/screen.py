@@ -1,4 +1,10 @@
-"""What happened to a cluster, who did it and where, newest first. Sources that could not be read are named."""
+"""The Events tab: what happened to a cluster, who did it and where, newest first.
+
+It reads a `Timeline`, which merges CloudTrail, the HSMs' audit logs and hsmctl's journal, and names the sources that
+could not be read. Repeated events form an `EventGroup`, which takes one row until the user opens it. An event's
+`weight` says whether it is an alarm, a change or a login, and `on` lists the resources that it concerns. The HSM screen
+reuses the rows and columns.
+"""
 
 from __future__ import annotations
 
@@ -37,11 +43,12 @@ from hsmctl.cli.time_options import in_utc
 from hsmctl.status.rules.event_groups import EventGroup, folded, where
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 
-_NAME = 15
-"""Width of an event's subject."""
-_NEWEST = 10
+_RESOURCE_WIDTH = 15
+"""The width of the WHERE column."""
+_MAX_GROUP_MEMBERS = 10
 """Number of a group's events that its details list."""
-_MOST_PARTS = 200
+_MAX_PARTS = 200
+"""The most source events that the details of one action list."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +56,9 @@ class TimelineRow:
     """A single event, a group of events, or an event inside an open group."""
 
     fold: EventGroup[TimelineEvent]
+    """The row's events, oldest first; only one if the row is not a group."""
     unfolded: bool = False
+    """Whether the row is a group that the user has opened."""
     within: bool = False
     """Whether it is inside an open group."""
 
@@ -65,7 +74,7 @@ class TimelineRow:
 
     @property
     def identity(self) -> Hashable:
-        """Return the value that identifies the row in the next reading."""
+        """Return the value by which the cursor finds this row again after a reload."""
         event = self.fold.first
         return self.within, event.at, event.source, event.what, event.on, event.reference
 
@@ -82,40 +91,50 @@ class TimelineRow:
 
 
 def event_rows(events: Sequence[TimelineEvent], opened: Collection[Hashable]) -> Iterator[TimelineRow]:
-    """Return the rows, newest first, with the events of open groups. `events` are sorted from old to new."""
+    """Yield the rows, newest first, with the members of open groups.
+
+    Args:
+        events: The events, oldest first.
+        opened: The identities of the groups that the user has opened.
+    """
     for fold in sorted(folded(events), key=lambda fold: fold.members[-1].at)[::-1]:
-        line = TimelineRow(fold=fold)
-        if line.several and line.identity in opened:
+        row = TimelineRow(fold=fold)
+        if row.several and row.identity in opened:
             yield TimelineRow(fold=fold, unfolded=True)
             yield from (TimelineRow(fold=EventGroup((event,)), within=True) for event in reversed(fold.members))
         else:
-            yield line
+            yield row
 
 
-def event_details(line: TimelineRow, width: int) -> list[Spans]:
+def event_details(row: TimelineRow, width: int) -> list[Spans]:
     """Show all details of an event, or a summary of a group."""
-    first = line.fold.first
-    last = line.last
-    mark = event_mark(line.last)
+    first = row.fold.first
+    last = row.last
+    mark = event_mark(row.last)
     lines = []
     if mark:
-        lines = finding_lines(mark, line.what, last.failed, width)
-    if line.several:
+        lines = finding_lines(mark, row.what, last.failed, width)
+    if row.several:
         time = f"{instant(first.at)} to {instant(last.at)}"
     else:
         time = instant(last.at)
-    title = "" if mark else f"{line.what} {last.failed}".strip()
-    what = ("What", title), ("Time", time), ("Where", " ".join(last.on))
+    title = "" if mark else f"{row.what} {last.failed}".strip()
+    event_facts = ("What", title), ("Time", time), ("Where", " ".join(last.on))
     who = f"probably {last.who}" if last.is_who_inferred else last.who
-    lines += section("Event", what, width) + section("Caller", (("Who", who), ("Address", last.address)), width)
-    source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
-    lines += section("Source", source, width)
-    if line.several:
+    lines += section("Event", event_facts, width) + section("Caller", (("Who", who), ("Address", last.address)), width)
+    source_facts = (
+        ("Name", f"{SOURCES[last.source]}, {last.grade}"),
+        ("Operation", last.what),
+        ("Reference", last.reference),
+    )
+    lines += section("Source", source_facts, width)
+    if row.several:
         members = (
-            (f"{event.at:%m-%d %H:%M:%S}", event_title(event)) for event in reversed(line.fold.members[-_NEWEST:])
+            (f"{event.at:%m-%d %H:%M:%S}", event_title(event))
+            for event in reversed(row.fold.members[-_MAX_GROUP_MEMBERS:])
         )
         return lines + section("Newest of them (enter lists all)", members, width)
-    return lines + section("Events of this action", map(_part_fact, last.parts[-_MOST_PARTS:]), width)
+    return lines + section("Events of this action", map(_part_fact, last.parts[-_MAX_PARTS:]), width)
 
 
 def _part_fact(event: TimelineEvent) -> tuple[str, str]:
@@ -125,11 +144,11 @@ def _part_fact(event: TimelineEvent) -> tuple[str, str]:
     return f"{event.at:%H:%M:%S}", f"{event_title(event)} ({', '.join(filter(None, origin))})"
 
 
-def _when(line: TimelineRow) -> str:
+def _time_text(line: TimelineRow) -> str:
     return f"{line.last.at:%m-%d %H:%M:%S}"
 
 
-def _who(line: TimelineRow) -> str:
+def _caller_text(line: TimelineRow) -> str:
     name = line.last.who.rpartition("/")[2]
     return f"{name}?" if line.last.is_who_inferred else name
 
@@ -140,7 +159,7 @@ def _search_text(line: TimelineRow) -> str:
     return "; ".join([line.what, *dict.fromkeys(event.says for event in events)])
 
 
-def _what(line: TimelineRow) -> Spans:
+def _what_cell(line: TimelineRow) -> Spans:
     mark = event_mark(line.last)
     if line.unfolded:
         fold = "▼ "
@@ -157,20 +176,20 @@ def _what(line: TimelineRow) -> Spans:
     return bullet, (f" {fold}", TextRole.ACCENT), (line.what, TextRole.PLAIN)
 
 
-def _drawn_where(line: TimelineRow) -> Spans:
+def _where_cell(line: TimelineRow) -> Spans:
     subjects = [name for name in line.last.on if not name.startswith("cluster-")]
-    return ((shortened(where(subjects), _NAME), TextRole.MUTED),)
+    return ((shortened(where(subjects), _RESOURCE_WIDTH), TextRole.MUTED),)
 
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
-    TableColumn(heading=("TIME",), text=_when, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
-    TableColumn(heading=("WHAT",), text=_search_text, draw=_what, width=20, fills=True),
-    TableColumn(heading=("WHO",), text=_who, width=12),
+    TableColumn(heading=("TIME",), text=_time_text, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
+    TableColumn(heading=("WHAT",), text=_search_text, draw=_what_cell, width=20, fills=True),
+    TableColumn(heading=("WHO",), text=_caller_text, width=12),
     TableColumn(
         heading=("WHERE",),
         text=lambda line: " ".join(line.last.on),
-        draw=_drawn_where,
-        width=_NAME,
+        draw=_where_cell,
+        width=_RESOURCE_WIDTH,
         from_width=100,
     ),
     TableColumn(
@@ -184,10 +203,10 @@ EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
 
 
 USUAL = "24h"
-_NAMED = 2
+_MAX_NAMED_SOURCES = 2
 """Number of sources named for each reason."""
-_UNITS = {"m": 60.0, "h": 3_600.0, "d": 86_400.0}
-_NONE: tuple[Spans, ...] = (
+_SECONDS_PER_UNIT = {"m": 60.0, "h": 3_600.0, "d": 86_400.0}
+_NO_EVENT_LINES: tuple[Spans, ...] = (
     (("No events were found in this period.", TextRole.STRONG),),
     ((":since 7d", TextRole.ACCENT), ("  shows the last 7 days; CloudTrail is up to 15 minutes late", TextRole.MUTED)),
 )
@@ -202,6 +221,7 @@ class TimelineScreen(ClusterBaseScreen):
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SESSIONS, ALARMS, SINCE, FILTER)
     own: OwnData[Timeline]
+    """Reads the timeline in the background, and fills the table and the banner with it."""
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._since = USUAL
@@ -219,7 +239,7 @@ class TimelineScreen(ClusterBaseScreen):
             self._ask,
             show=self._fill,
             judge=self._verdict,
-            empty=_NONE,
+            empty=_NO_EVENT_LINES,
         )
         super().__init__(session, cluster, self.events)
 
@@ -235,7 +255,7 @@ class TimelineScreen(ClusterBaseScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Reload unasked only if the period ends now."""
+        """Whether to reload periodically: only if the period ends now."""
         return not self._until
 
     def action_open(self) -> None:
@@ -342,8 +362,10 @@ class TimelineScreen(ClusterBaseScreen):
         else:
             says = counted(changes, "routine event")
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
-        for why, sources in _reasons(timeline.unread).items():
-            yield from note_lines(sign(Mark.UNREADABLE), f"Could not read {listed(sources, _NAMED)}: {why}", width)
+        for why, sources in _unread_sources_by_reason(timeline.unread).items():
+            yield from note_lines(
+                sign(Mark.UNREADABLE), f"Could not read {listed(sources, _MAX_NAMED_SOURCES)}: {why}", width
+            )
         if note := max((source.note for source in timeline.looked), default=""):
             yield from note_lines(sign(Mark.UNPROVEN), note, width)
 
@@ -354,7 +376,7 @@ class TimelineScreen(ClusterBaseScreen):
         return []
 
 
-def _reasons(unread: Sequence[SourceRead]) -> Mapping[str, Sequence[str]]:
+def _unread_sources_by_reason(unread: Sequence[SourceRead]) -> Mapping[str, Sequence[str]]:
     """Group the sources that could not be read by reason."""
     reasons: dict[str, list[str]] = {}
     for reading in unread:
@@ -370,7 +392,7 @@ def parse_time(text: str, now: datetime) -> datetime:
     """
     ago = re.fullmatch(r"(\d{1,5})([mhd])", text.strip())
     if ago:
-        return now - timedelta(seconds=int(ago[1]) * _UNITS[ago[2]])
+        return now - timedelta(seconds=int(ago[1]) * _SECONDS_PER_UNIT[ago[2]])
     try:
         moment = datetime.fromisoformat(text.strip().replace(" UTC", "Z"))
     except ValueError:
