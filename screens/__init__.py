@@ -1,4 +1,9 @@
-"""The terminal UI, installed as hsmctl.screens. Importing this package alone does not load Textual."""
+"""The entry points of the terminal UI, which is written with Textual and installed as `hsmctl.screens`.
+
+`hsmctl ui` calls `run` for the interactive UI, `welcome` if nothing is configured yet, and `screenshot` for an SVG
+picture. In all of them `command` is the `Session` of that shell command, and `ui` is the `[ui]` section of the
+configuration. Textual loads slowly, so it is imported only inside the functions.
+"""
 
 from __future__ import annotations
 
@@ -26,24 +31,25 @@ def run(
     regions: Sequence[str] = (),
     words: Sequence[str] = (),
 ) -> int:
-    """Run the interactive UI and return its exit code. `contexts` and `regions` are shown together if given.
+    """Run the interactive UI and return its exit code.
 
-    `words` name the screen to open, as after `:`.
+    Raises UsageError if `words` name no screen or `ui` names an unknown theme or command, and HsmctlError if no context
+    can be opened. An exception that ended the UI is raised again after the terminal is restored.
 
-    Raises:
-        UsageError: `words` name no screen, or `ui` names an unknown theme or command.
-        HsmctlError: no context can be opened.
-        BaseException: a bug ended the UI; the terminal is already restored.
+    Args:
+        contexts: The contexts to show together; empty for the current one.
+        regions: The regions to show together; empty for each context's own.
+        words: The screen to open and its argument, as they are typed after `:` in the UI.
     """
-    theme, ascii_only = _terminal()
+    theme, ascii_only = _detect_terminal()
 
     from hsmctl.screens.signals import drop_pending_output
     from hsmctl.screens.widgets.password_window import password_asker
 
     first_screen = named_screen(words, lambda name: bool(contexts or regions) or _may_be_cluster(command, name))
-    opened = _open_chosen_contexts(command, contexts, regions)
+    opened_contexts = _open_chosen_contexts(command, contexts, regions)
     app = _app(
-        opened,
+        opened_contexts,
         ui,
         theme,
         OtherContexts(command),
@@ -51,7 +57,7 @@ def run(
         handles_signals=True,
         first_screen=first_screen,
     )
-    for connection in opened.connections:
+    for connection in opened_contexts.connections:
         connection.ask = password_asker(app, app.look_anew)
     app.run()
     drop_pending_output()
@@ -70,10 +76,10 @@ def _may_be_cluster(command: Session, name: str) -> bool:
 
 
 def named_screen(words: Sequence[str], is_cluster: Callable[[str], bool] = lambda _: False) -> tuple[str, str] | None:
-    """Return the screen that the words name, and what it is to show; None without words.
+    """Return the name of the screen that `words` ask for and its argument, or None without words.
 
-    Raises:
-        UsageError: there is no such screen, or it takes no name.
+    A single word that names a cluster opens the overview of that cluster. Raises UsageError if there is no such screen,
+    or if it is given an argument and takes none.
     """
     if not words:
         return None
@@ -93,13 +99,15 @@ def named_screen(words: Sequence[str], is_cluster: Callable[[str], bool] = lambd
 
 
 def welcome(command: Session, ui: Ui) -> int | None:
-    """Let the user save a context or start the lab, and choose that for `command`. Returns an exit code to end with.
+    """Run the first-start app, in which the user saves a context or starts the lab.
 
-    Raises:
-        UsageError: `ui` names an unknown theme.
-        BaseException: a bug ended the UI; the terminal is already restored.
+    Return None if the UI should open next; the choice is then among the options of `command`. Return an exit code if
+    the user has quit.
+
+    Raises UsageError if `ui` names an unknown theme. An exception that ended the app is raised again after the terminal
+    is restored.
     """
-    theme, ascii_only = _terminal()
+    theme, ascii_only = _detect_terminal()
 
     from hsmctl.screens.first_start import FirstStartApp
     from hsmctl.screens.signals import drop_pending_output
@@ -116,9 +124,12 @@ def welcome(command: Session, ui: Ui) -> int | None:
     return None
 
 
-def _terminal() -> tuple[str, bool]:
-    """Return the theme that this terminal needs, if any, and whether it has only ASCII. Textual is loaded here."""
-    # A key's repaint then waits 8 ms at most instead of 17. Textual reads this when it is imported.
+def _detect_terminal() -> tuple[str, bool]:
+    """Return the theme that this terminal needs (empty for the default), and whether it has only ASCII.
+
+    This function imports Textual, so it sets Textual's frame rate first.
+    """
+    # The repaint after a key press then waits 8 ms at most instead of 17. Textual reads this on import.
     os.environ.setdefault("TEXTUAL_FPS", "120")
 
     from hsmctl.screens.widgets.theme import default_theme
@@ -141,21 +152,25 @@ def screenshot(
 ) -> str:
     """Draw a screen as SVG without a terminal, after all its data has arrived.
 
-    Raises:
-        UsageError: the screen does not exist, or `ui` names an unknown theme or command.
-        HsmctlError: no context can be opened.
+    Raises UsageError if the screen does not exist or `ui` names an unknown theme or command, and HsmctlError if no
+    context can be opened.
+
+    Args:
+        line: The screen to open and its argument, as they are typed after `:`.
+        size: The columns and rows of the picture.
+        keys: The keys to press before the picture is taken.
     """
     import asyncio
 
     from hsmctl.screens.picture import draw_screen
     from hsmctl.screens.widgets.theme import DARK
 
-    opened = _open_chosen_contexts(command, contexts, regions)
-    return asyncio.run(draw_screen(_app(opened, ui, DARK.name, start_on=""), line, size, keys))
+    opened_contexts = _open_chosen_contexts(command, contexts, regions)
+    return asyncio.run(draw_screen(_app(opened_contexts, ui, DARK.name, start_on=""), line, size, keys))
 
 
 def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
-    """Return the settings that `run` would refuse, by their keys in the configuration file."""
+    """Yield the key and the error of each `[ui]` setting that `run` would refuse."""
     from hsmctl.screens.frame.custom_keys import checked_keys
     from hsmctl.screens.widgets.theme import checked_theme
 

@@ -1,4 +1,9 @@
-"""The Textual app: its stack of screens, switching the context, and how it starts and ends."""
+"""The Textual app of `hsmctl ui`: it keeps the stack of screens, switches contexts, starts and quits.
+
+The fleet screen, which lists all clusters, is always at the bottom of the stack. At most one other screen lies on it,
+and modal windows lie on that. A *noun* is the name of a screen, such as `key`; a `ScreenLocation` adds the cluster, row
+and token to show. The base class `SessionApp` reads and refreshes the data.
+"""
 
 from __future__ import annotations
 
@@ -38,12 +43,13 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.cluster import Cluster
 
-_THREAD_TURN = 0.001
-"""Seconds a thread may run before a key gets its turn; Python's default of 5 ms is noticeable."""
-_NEW_OBJECTS = 20_000
-"""New objects between garbage collections. With the default, full ones hold up keys for 0.2 s in a large session."""
-_FRAME_WRITTEN = 0.005
-"""Seconds for Textual's thread to write the first frame; it would wait while this one works."""
+_THREAD_SWITCH_SECONDS = 0.001
+"""The interpreter's thread switch interval in seconds. The default of 5 ms delays key presses noticeably."""
+_GC_THRESHOLD = 20_000
+"""The number of new objects between garbage collections. With the default, full collections delay key presses by 0.2 s
+in a large session."""
+_FIRST_FRAME_SECONDS = 0.005
+"""Seconds to sleep so that Textual's writer thread can send the first frame before more work begins."""
 
 
 class HsmctlApp(SessionApp):
@@ -68,15 +74,17 @@ class HsmctlApp(SessionApp):
         start_on: str = OVERVIEW.name,
         first_screen: tuple[str, str] | None = None,
     ) -> None:
-        """Prepare the app; `others` are further contexts and regions, and `closed` those that failed to open.
+        """Prepare the app for the context of `connection`.
 
-        `every` is the refresh interval in seconds; by default the saved one, or the context's usual one.
-
-        `start_on` is the screen to open if there is only one cluster; empty to stay on the list of clusters.
-
-        `first_screen` is the screen to open instead, with the name of its cluster, token or HSM, if any.
-
-        `handles_signals` makes the app exit on a signal or when the terminal is gone, and restore the terminal.
+        Args:
+            every: The refresh interval in seconds; None for the saved one, or else the context's usual one.
+            other_contexts: Opens contexts for `:context` and `:region`; None if the app cannot switch.
+            keymap: The keys that the configuration gives to commands, by command name.
+            handles_signals: Whether to exit and restore the terminal on a signal, or when the terminal is gone.
+            others: Further contexts and regions to show together with the first.
+            closed: The contexts that could not be opened.
+            start_on: The screen to open if there is only one cluster; empty to stay on the list of clusters.
+            first_screen: The screen to open instead, with the name of its cluster, token or HSM, if any.
         """
         super().__init__(
             (connection, *others),
@@ -95,7 +103,7 @@ class HsmctlApp(SessionApp):
 
     @property
     def session(self) -> ContextSession:
-        """Return the context and region of the current screen; on the fleet screen, those of the selected cluster."""
+        """The context and region of the current screen; on the fleet screen, those of the selected cluster."""
         if self.is_running and self.screen_stack:
             return self.current_screen.session
         return self.sessions.members[0]
@@ -109,7 +117,10 @@ class HsmctlApp(SessionApp):
         raise ScreenStackError("the app is closing")
 
     def go(self, noun: str, cluster: Cluster | None, item: Hashable = "") -> None:
-        """Show a screen, with the row or HSM `item`. Without a cluster, Keys and Sync are the current token's."""
+        """Show the screen named `noun`, and select the row or HSM `item` on it.
+
+        Without a cluster, the Keys and Sync screens show the current token.
+        """
         token = self.current_screen.token or self.last_token
         if cluster is None and token and noun in (KEY.name, SYNC.name):
             self.go_to_token(noun, token)
@@ -137,7 +148,7 @@ class HsmctlApp(SessionApp):
             self.screen.update_header()
 
     def show_fleet(self) -> None:
-        """Show the clusters of `sessions`, which has changed."""
+        """Make the fleet screen show the clusters of `self.sessions`, after that was replaced."""
         self._previous_location = None
         if isinstance(self.screen, FleetScreen):
             self.screen.move(self.sessions)
@@ -147,7 +158,7 @@ class HsmctlApp(SessionApp):
         return FleetScreen(self.sessions)
 
     def on_mount(self) -> None:
-        """Set the keys, and handle signals."""
+        """Apply the configured keys, subscribe to new data, and install the signal handlers."""
         self.set_keymap(self._keys)
         self.changed.subscribe(self, self._open_first_screen)
         self.changed.subscribe(self, self.follow_news)
@@ -156,19 +167,20 @@ class HsmctlApp(SessionApp):
             handle_signals(self)
 
     async def on_ready(self) -> None:
-        """Start refreshing after the first frame, which a thread that asks AWS would delay.
+        """Start reading data once the first frame is drawn; a thread that asks AWS would delay that frame.
 
-        The style sheets of later screens are read now: Textual parses everything again for each late one.
+        The style sheets of later screens are read now, because Textual parses all sheets again for each one that is
+        added later.
         """
         if not self.is_headless:
-            await asyncio.sleep(_FRAME_WRITTEN)
+            await asyncio.sleep(_FIRST_FRAME_SECONDS)
         self.stylesheet.read_all([SCREEN_CSS, WINDOW_CSS])
         fleet = cast("FleetScreen", self.screen_stack[0])
         self.stylesheet.update(fleet)
         await fleet.add_panes()
         if self._handles_signals:
-            sys.setswitchinterval(_THREAD_TURN)
-            gc.set_threshold(_NEW_OBJECTS)
+            sys.setswitchinterval(_THREAD_SWITCH_SECONDS)
+            gc.set_threshold(_GC_THRESHOLD)
             self.set_timer(1.0, self._load_screens)
         self.look()
         self.start_timer()
@@ -178,7 +190,7 @@ class HsmctlApp(SessionApp):
     def action_context(self, names: str = "") -> None:
         """Switch to these contexts; without a name, list them."""
         if names:
-            self._switch(_split(names), ())
+            self._switch(_split_names(names), ())
             return
         choices = ""
         if self.other_contexts:
@@ -189,10 +201,10 @@ class HsmctlApp(SessionApp):
         """Switch to these regions of the current context; without a name, show the current one."""
         if names:
             context = self.session.connection.context.name or None
-            self._switch((context,), _split(names))
+            self._switch((context,), _split_names(names))
         else:
-            words = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
-            self.notify(words, markup=False)
+            message = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
+            self.notify(message, markup=False)
 
     def action_new(self) -> None:
         """Open the wizard for a new cluster."""
@@ -236,7 +248,10 @@ class HsmctlApp(SessionApp):
 
     @work(group="move", exclusive=True, description="")
     async def _switch(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
-        """Close all screens and show the fleet of other contexts or regions, where `:arm` allows changes."""
+        """Open other contexts or regions on a thread, then close all screens and list their clusters.
+
+        None in `contexts` stands for the current context. Changes are forbidden there until the user types `:arm`.
+        """
         if self.other_contexts is None:
             self.notify("no other context or region is available here", severity="error")
             return
@@ -249,12 +264,15 @@ class HsmctlApp(SessionApp):
         self._show_contexts(opened)
 
     def on_context_completed(self, event: ContextCompleted) -> None:
-        """Switch to the context, and open the wizard for a new cluster there."""
+        """Switch to the context that the user has prepared for a new cluster, and open the wizard there."""
         self._show_contexts(OpenedContexts((event.connection,)))
         self.action_new()
 
     def _show_contexts(self, opened: OpenedContexts) -> None:
-        """Switch in one step: a key in between would open a screen of the old contexts again."""
+        """Replace all sessions and screens with those of the newly opened contexts.
+
+        Nothing is awaited here, because a key press in between would open a screen of the old contexts again.
+        """
         for connection in opened.connections:
             connection.ask = self.session.connection.ask
         open_screens = self.screen_stack
@@ -274,7 +292,7 @@ class HsmctlApp(SessionApp):
         self.look()
 
     def _load_screens(self) -> None:
-        """Import all screens on a thread, so that the first `:` line need not wait for their commands."""
+        """Import all screens on a thread, so that the first `:` command need not wait for the imports."""
         start(commands_by_screen)
 
     def _visit(self, location: Location) -> None:
@@ -311,9 +329,10 @@ class HsmctlApp(SessionApp):
             target.come_back()
 
     def _screen_at(self, location: Location) -> BaseScreen | None:
-        """Return the screen; None if it needs a cluster and there is none.
+        """Return the screen for a location; warn and return None if it needs a cluster and has none.
 
-        Screens are kept with their data and cursor, so that switching tabs asks nothing again. Those of HSMs are not.
+        Screens are cached with their data and cursor, so that switching tabs reads nothing again. The screen of a
+        single HSM is not cached.
         """
         from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 
@@ -345,16 +364,21 @@ class HsmctlApp(SessionApp):
         screen.noun = noun
         return screen
 
-    def _kept_screen(self, key: str, noun: str, make: Callable[[], BaseScreen]) -> BaseScreen:
+    def _kept_screen(self, key: str, noun: str, create_screen: Callable[[], BaseScreen]) -> BaseScreen:
+        """Return the screen that is cached under `key`; create and install it on first use."""
         if key not in self._screens_by_key:
-            screen = make()
+            screen = create_screen()
             screen.noun = noun
             self._screens_by_key[key] = screen
             self.install_screen(screen, key)
         return self._screens_by_key[key]
 
     def _open_first_screen(self, _: object) -> None:
-        """Open the only cluster when it is known, or without AWS the tokens, unless the user is going elsewhere."""
+        """Leave the fleet screen after the first listing, if there is only one thing to show.
+
+        That is the only cluster or, in a context without AWS, the tokens. Nothing happens if the user is already typing
+        or has opened another screen.
+        """
         clusters = self.sessions.fleet.clusters
         if not self._start_on or clusters is None:
             return
@@ -386,6 +410,6 @@ class HsmctlApp(SessionApp):
         )
 
 
-def _split(names: str) -> tuple[str, ...]:
+def _split_names(names: str) -> tuple[str, ...]:
     """Split names at commas and spaces."""
     return tuple(names.replace(",", " ").split())

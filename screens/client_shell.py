@@ -1,4 +1,7 @@
-"""Give the terminal to `ssh` for a shell on a client host."""
+"""Suspends the UI and gives the terminal to `ssh`, for the `:shell` command.
+
+A client host is a machine that has the CloudHSM client software; its address and user come from the context's settings.
+"""
 
 from __future__ import annotations
 
@@ -30,24 +33,24 @@ def open_shell(app: App[Any], host: ClientEntry, ssh_config: Path | None) -> Non
     """Hide the UI until the shell ends. Running changes continue on their threads."""
     try:
         with app.suspend():
-            failure = _run(ssh_command(host, ssh_config))
+            failure = _run_ssh(ssh_command(host, ssh_config))
     except SuspendNotSupported:
         failure = "there is no terminal"
     if failure:
         app.notify(f"no shell on {host.name}: {failure}", severity="error", markup=False, timeout=15)
 
 
-def _run(command: Sequence[str]) -> str:
-    """Run ssh and return why it failed, if it did. Ctrl-C ends only ssh; Ctrl-Z stops both."""
-    on_interrupt = signal.signal(signal.SIGINT, lambda *_: None)
-    on_suspend = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+def _run_ssh(command: Sequence[str]) -> str:
+    """Run ssh and return why it failed, or an empty string. Ctrl-C ends only ssh; Ctrl-Z stops hsmctl too."""
+    previous_sigint_handler = signal.signal(signal.SIGINT, lambda *_: None)
+    previous_sigtstp_handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
     try:
-        code = subprocess.run(command, check=False).returncode  # noqa: S603 - the host is from the configuration
+        exit_code = subprocess.run(command, check=False).returncode  # noqa: S603 - the host is from the configuration
     except OSError as error:
         return f"ssh cannot be started: {error.strerror}"
     finally:
-        signal.signal(signal.SIGINT, on_interrupt)
-        signal.signal(signal.SIGTSTP, on_suspend)
-    if code == _SSH_FAILED:
+        signal.signal(signal.SIGINT, previous_sigint_handler)
+        signal.signal(signal.SIGTSTP, previous_sigtstp_handler)
+    if exit_code == _SSH_FAILED:
         return f"the connection failed; {shlex.join(command)} shows why"
     return ""

@@ -1,6 +1,8 @@
-"""The first start, without a configuration: set up a context for an AWS profile, or start the lab.
+"""The app that `hsmctl ui` shows when there is no configuration yet.
 
-It is an app of its own, because every screen of the other one belongs to a context.
+The user either saves a context (a named AWS profile and region) or starts the lab, which emulates AWS and HSMs locally.
+`welcome` in `__init__.py` runs this app and passes the choice on to the main UI. It is a separate Textual app because
+every screen of the main one needs a context.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ _HELP = (
 
 
 class FirstStartScreen(Screen[None]):
-    """The two ways to start, side by side."""
+    """Shows two panels side by side: connect to AWS, or start the lab."""
 
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     HORIZONTAL_BREAKPOINTS = [(0, "-narrow"), (100, "-medium")]  # noqa: RUF012 - Textual's
@@ -73,7 +75,7 @@ class FirstStartScreen(Screen[None]):
             self._logo = "\n".join(_LOGO).replace(" ", "\N{NO-BREAK SPACE}")
 
     def compose(self) -> ComposeResult:
-        """Lay out the name, the panels, where the settings go, and the keys."""
+        """Lay out the logo, both panels, the path of the configuration file, and the line of keys."""
         home = Path.home()
         path = self._path
         if path.is_relative_to(home):
@@ -96,23 +98,24 @@ class FirstStartScreen(Screen[None]):
             self._aws.submit()
 
     def on_setup_wanted(self, wanted: SetupWanted) -> None:
-        """Ask the other questions; a file that cannot be written leads back here."""
+        """Open the screen that asks the remaining setup questions for the chosen profile."""
         from hsmctl.screens.views.first_start.setup_screen import SetupScreen
 
         self.app.push_screen(SetupScreen(self._command, wanted), self._setup_ended)
 
     def _setup_ended(self, outcome: str | HsmctlError | None) -> None:
+        """Show the error if the setup could not be saved; else finish with the name of the new context."""
         if isinstance(outcome, HsmctlError):
             self._aws.show_error(outcome)
         elif outcome:
             self.post_message(Chosen(context=outcome))
 
     def action_lab(self) -> None:
-        """Go to the lab's choices."""
+        """Move the focus to the list of lab scenarios."""
         self.set_focus(self.query_one("#scenario"))
 
     def action_back(self) -> None:
-        """Go to the profiles; from their panel, go on without saving a context."""
+        """Move the focus from the lab's panel to the profiles; in the AWS panel, continue without saving."""
         if self._lab.has_focus_within:
             self.set_focus(self.query_one("#profile"))
         else:
@@ -134,7 +137,11 @@ class FirstStartScreen(Screen[None]):
 
 
 class FirstStartApp(BaseApp[Mapping[str, str]]):
-    """Returns the shared options that name what was chosen; None if the user has quit."""
+    """The first-start app.
+
+    `run` returns the global command-line options that select the chosen context or the lab, or None if the user has
+    quit.
+    """
 
     CSS_PATH = ["hsmctl.tcss", "first_start.tcss"]  # noqa: RUF012 - Textual's
     ENABLE_COMMAND_PALETTE = False
@@ -153,5 +160,5 @@ class FirstStartApp(BaseApp[Mapping[str, str]]):
             handle_signals(self)
 
     def on_chosen(self, event: Chosen) -> None:
-        """End with the choice."""
+        """Exit, and return the options for the user's choice from `run`."""
         self.exit(event.options)

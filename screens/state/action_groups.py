@@ -1,4 +1,9 @@
-"""The groups of the menu of actions: first what fits the selected row, last what does not."""
+"""Sorts the entries of the actions menu (key `.`) under headings.
+
+The commands for the selected row come first, then the screen's other commands, navigation, view and session, and last
+the commands that do not apply to the row. An `Offer` is a command with its keys and, if it cannot be used now, the
+reason.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +12,8 @@ from collections.abc import Callable, Sequence
 from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.command_list import COMMON, SESSION
 
-_LEFT_OUT = ("actions", "line", "detail_down", "detail_up", "filter", "more")
-_OF_EVERY_ROW = ("open", "fix", "describe", "copy", "copy_fix")
+_NOT_IN_MENU = ("actions", "line", "detail_down", "detail_up", "filter", "more")
+_COMMON_ROW_COMMANDS = ("open", "fix", "describe", "copy", "copy_fix")
 OF_THE_ROW = {
     "fleet": "check",
     "overview": "remove replace",
@@ -29,35 +34,38 @@ OF_THE_ROW = {
     "team": "break_lock",
     "lab": "inject",
 }
-"""By screen, the names of its own commands that act on the selected row."""
+"""For each screen, the space-separated names of its commands that act on the selected row."""
 
 
 def grouped_actions(
     offers: Sequence[Offer], screen: UiCommand, selection: str | None, why_unfit: Callable[[UiCommand], str]
 ) -> dict[str, list[Offer]]:
-    """Return the entries by the headings of their groups; in each, those that can run come first.
+    """Return the menu's entries by heading. Within a group, the commands that can run come first.
 
-    `screen` is the command that opens the screen, and `selection` the name of its selected row, if any.
+    Args:
+        screen: The command that opens the current screen; it has the screen's name and title.
+        selection: The name of the selected row, if any.
+        why_unfit: Returns why a command does not apply to the selected row, or an empty string if it does.
     """
-    of_the_row = (*OF_THE_ROW.get(screen.name, "").split(), *_OF_EVERY_ROW)
-    for_selection = f"For {selection}"
-    unfit = f"Not for {selection or 'this row'}"
+    row_command_names = (*OF_THE_ROW.get(screen.name, "").split(), *_COMMON_ROW_COMMANDS)
+    selection_heading = f"For {selection}"
+    unfit_heading = f"Not for {selection or 'this row'}"
 
     def heading(command: UiCommand) -> str:
         if why_unfit(command):
-            return unfit
-        if selection and command.name in of_the_row:
-            return for_selection
-        if command not in COMMON or command.name in of_the_row:
+            return unfit_heading
+        if selection and command.name in row_command_names:
+            return selection_heading
+        if command not in COMMON or command.name in row_command_names:
             return screen.title
         if command.noun:
             return "Go to"
         return "Session" if command in SESSION else "View"
 
     groups: dict[str, list[Offer]] = {
-        title: [] for title in (for_selection, screen.title, "Go to", "View", "Session", unfit)
+        title: [] for title in (selection_heading, screen.title, "Go to", "View", "Session", unfit_heading)
     }
     for offer in sorted(offers, key=lambda offer: (bool(offer.why_not), offer.command in COMMON)):
-        if offer.command.name not in _LEFT_OUT:
+        if offer.command.name not in _NOT_IN_MENU:
             groups[heading(offer.command)].append(offer)
     return {title: entries for title, entries in groups.items() if entries}

@@ -1,6 +1,7 @@
-"""Whether changes are allowed: not at first, then for ten minutes after `:arm`.
+"""The UI's safety switch: changes are forbidden at first, and allowed for ten minutes after `:arm`.
 
-Until then, a command that changes anything asks first. On a real cluster the real protection is IAM.
+Each `ContextSession` has one `Arming`. While it is not armed, a command that changes anything first asks the user to
+allow changes. This only prevents accidents; on a real cluster the protection is IAM.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ class Arming:
 
     @property
     def minutes(self) -> int:
-        """Minutes left, rounded up."""
+        """The minutes for which changes remain allowed, rounded up; 0 if they are forbidden."""
         if self._until is None:
             return 0
         time_left = self._until - self._connection.clock.now()
@@ -37,7 +38,7 @@ class Arming:
 
     @property
     def needs_reason(self) -> bool:
-        """Whether the context is protected."""
+        """Whether the context has the setting `protect`, so that allowing changes requires a reason."""
         context = self._connection.context
         return bool(context.name and not context.read_only and context.protect)
 

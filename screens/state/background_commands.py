@@ -1,4 +1,8 @@
-"""Commands whose window was closed before they finished. Their results are kept for the list of operations."""
+"""Follows commands whose form the user closed while they were still running.
+
+When such a command ends, its result is shown as a notification and kept for the Operations screen. If it ends with a
+plan, the plan is dropped, because no window is left in which to confirm it.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +23,11 @@ if TYPE_CHECKING:
     from hsmctl.app.form_fields import FormAnswer
 
 
-_TOO_LATE = "the plan was ready too late and nothing was changed; open the form again"
+_PLAN_TOO_LATE_MESSAGE = "the plan was ready too late and nothing was changed; open the form again"
 
 
 class CommandResult(NamedTuple):
-    """What a command without a window has answered."""
+    """The output and exit code, or the error, of a command that ended after its window was closed."""
 
     title: str
     began: datetime
@@ -34,10 +38,15 @@ class CommandResult(NamedTuple):
 
 
 class BackgroundCommands:
-    """The running commands without a window."""
+    """The titles of the commands that still run without a window, and the results of those that ended."""
 
     def __init__(self, app: App[Any], changed: Callable[[], None], refresh: Callable[[], None]) -> None:
-        """`changed` is called when `titles` changes, `refresh` when a command has ended."""
+        """Start with no commands.
+
+        Args:
+            changed: Called after a command was added.
+            refresh: Called after a command has ended, to read the data again.
+        """
         self._app = app
         self._changed = changed
         self._refresh = refresh
@@ -61,7 +70,7 @@ class BackgroundCommands:
             app.notify(error_text(error), title=title, severity="error", markup=False, timeout=15)
         else:
             if answer.plan:
-                message = _TOO_LATE
+                message = _PLAN_TOO_LATE_MESSAGE
             else:
                 self.results.append(CommandResult(title, began, datetime.now(UTC), answer.lines, answer.code))
                 message = "\n".join((*answer.lines[:1], "x shows the result"))

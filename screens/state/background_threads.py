@@ -1,8 +1,8 @@
-"""Run blocking calls on our own 32 threads, so that 32 HSMs can be asked at once.
+"""Runs the UI's blocking calls on a pool of threads, and hands their results to the event loop.
 
-A cancelled call continues, but its result is dropped. The threads are daemons, because a call that hangs in a vendor's
-library must not keep the process alive after quitting. Therefore this is not a ThreadPoolExecutor, whose threads Python
-joins at exit.
+The pool has 32 threads, so that 32 HSMs can be asked at once. A cancelled call continues, but its result is dropped.
+The threads are daemons, because a call that hangs in a vendor's library must not keep the process alive after quitting.
+That rules out ThreadPoolExecutor, whose threads Python joins at exit.
 """
 
 from __future__ import annotations
@@ -29,17 +29,20 @@ class Pool:
 
     def __init__(self, threads: int) -> None:
         self._work: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
-        self._slots = threads
+        self._threads_left = threads
         self._idle = threading.Semaphore(0)
         self._lock = threading.Lock()
 
     def submit(self, work: Callable[[], T]) -> Future[T]:
-        """Run `work` with the caller's time limit and activity, and return its future."""
+        """Queue `work` and return its future.
+
+        It runs with a copy of the caller's context variables, which hold the time limit and the progress report.
+        """
         future: Future[T] = Future()
         self._work.put(partial(copy_context().run, _run, work, future))
         with self._lock:
-            if not self._idle.acquire(blocking=False) and self._slots:
-                self._slots -= 1
+            if not self._idle.acquire(blocking=False) and self._threads_left:
+                self._threads_left -= 1
                 threading.Thread(target=self._serve, daemon=True, name="hsmctl-call").start()
         return future
 
@@ -78,12 +81,12 @@ async def wait_for(future: Future[T], seconds: float | None = None) -> T:
         TimeoutError: the time limit is over; the work continues.
     """
     result = asyncio.wrap_future(future)
-    result.add_done_callback(_mark_as_seen)
+    result.add_done_callback(_retrieve_exception)
     async with asyncio.timeout(seconds):
         return await asyncio.shield(result)
 
 
-def _mark_as_seen(result: asyncio.Future[T]) -> None:
+def _retrieve_exception(result: asyncio.Future[T]) -> None:
     """Keep asyncio from printing the traceback of an error that nobody waited for any more."""
     if not result.cancelled():
         result.exception()
@@ -104,23 +107,24 @@ async def stream(source: Callable[[], Iterator[T]]) -> AsyncIterator[tuple[T, ..
 
 
 async def stream_calls(work: Callable[[Callable[[T], None]], object]) -> AsyncIterator[tuple[T, ...]]:
-    """Yield what `work` passes to its argument, in batches as it arrives.
+    """Run `work(emit)` on a thread, and yield the items that it passes to `emit`, in batches.
 
-    If the caller stops reading, the work ends at its next item. It keeps its own time limit.
+    If the caller stops reading, the next `emit` raises and so ends the work. No time limit is applied here; the work
+    must keep its own.
     """
     loop = asyncio.get_running_loop()
     items: list[T] = []
     wake_up = asyncio.Event()
     stopped = threading.Event()
 
-    def arrived(item: T) -> None:
+    def add_item(item: T) -> None:
         items.append(item)
         wake_up.set()
 
     def emit(item: T) -> None:
         if stopped.is_set():
             raise _ReaderGone
-        loop.call_soon_threadsafe(arrived, item)
+        loop.call_soon_threadsafe(add_item, item)
 
     running = asyncio.wrap_future(_POOL.submit(lambda: work(emit)))
     running.add_done_callback(lambda _: wake_up.set())
@@ -143,7 +147,7 @@ class _ReaderGone(Exception):
 
 
 def _run(work: Callable[[], T], future: Future[T]) -> None:
-    """Run the work, unless it was cancelled before."""
+    """Run `work` and store its result or exception in `future`, unless that was already cancelled."""
     if not future.set_running_or_notify_cancel():
         return
     try:

@@ -1,4 +1,7 @@
-"""Capital letters for sentences and headings. Names such as `hsm-a` and `ops_cu` stay as they are."""
+"""Capitalizes the lower-case texts of rules and commands for use as sentences, labels and headings.
+
+Names such as `hsm-a` and `ops_cu` must stay as they are, and known abbreviations are written in capitals.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ _FIRST_WORD = re.compile(r"(?!hsmctl)[a-z]+(?=[ ,]|: |$)")
 
 
 def capital(text: str) -> str:
-    """Begin with a capital letter, unless the first word is a name."""
+    """Capitalize the first word if it consists of lower-case letters only and is not `hsmctl`."""
     first = _FIRST_WORD.match(text)
     if first:
         return _ABBREVIATIONS.get(first[0], first[0].capitalize()) + text[first.end() :]
@@ -20,7 +23,7 @@ def capital(text: str) -> str:
 
 
 def heading_text(name: str) -> str:
-    """Write the name of a column as a word, unless it is an abbreviation or no name."""
+    """Turn an upper-case column name such as `HSM STATE` into `HSM state`; leave any other as it is."""
     if not name.isupper():
         return name
     return label_text(name.lower())
@@ -33,12 +36,15 @@ def label_text(name: str) -> str:
 
 
 def sentence(text: str) -> str:
-    """Begin with a capital letter, unless the first word is a name."""
+    """Capitalize the first word only if it is one of a few known opening words.
+
+    This is stricter than `capital`, for texts that may begin with a plain name such as `admin`.
+    """
     first = text.partition(" ")[0]
-    if first.lower() in _OPENERS:
+    if first.lower() in _OPENING_WORDS:
         return text[:1].upper() + text[1:]
     return text
 
 
-_OPENERS = frozenset({"a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation"})
-_OPENERS |= {"not", "rule", "the", "there", "user"}
+_OPENING_WORDS = frozenset({"a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation"})
+_OPENING_WORDS |= {"not", "rule", "the", "there", "user"}

@@ -1,4 +1,8 @@
-"""Read the arguments of `:check`, which are those of `hsmctl sync check`."""
+"""Parses what the user types after `:check` into the options of a sync check.
+
+A sync check finds out whether all HSMs of a cluster, or all tokens of a context, hold the same keys. The arguments are
+a subset of those of `hsmctl sync check`, and are parsed with that command's click parameters.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,8 @@ from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.sync import check_sync
 
 _ACCEPTED_OPTIONS = ("cluster", "via", "client", "deadline", "deep", "yes")
-"""The other options set the exit code, or concern files and tokens that the screen does not show."""
+"""The parameters of `sync check` that work in the UI. The others set the exit code, or concern files and tokens that
+the screen does not show."""
 
 
 def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]:
@@ -24,7 +29,7 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     Raises:
         HsmctlError: the arguments are wrong, or do not fit the context.
     """
-    parsed = _parsed(line)
+    parsed = _parse_arguments(line)
     via = parsed.params["via"]
     client = parsed.params["client"]
     deep = parsed.params["deep"]
@@ -50,13 +55,14 @@ def token_check_options(line: str, connection: Connection) -> CheckOptions | Non
     """
     if not line:
         return None
-    parsed = _parsed(line)
+    parsed = _parse_arguments(line)
     if any(parsed.params[name] for name in ("cluster", "via", "client")):
         raise UsageError(f"check {line}", "tokens are compared here, not a cluster", "use --deep or --timeout")
     return check_options(line, connection)[1]
 
 
-def _parsed(line: str) -> click.Context:
+def _parse_arguments(line: str) -> click.Context:
+    """Parse the line with click, and turn click's errors into a UsageError with a hint for the UI."""
     parser = click.Command("check", params=[option for option in check_sync.params if option.name in _ACCEPTED_OPTIONS])
     try:
         return parser.make_context("check", shlex.split(line), help_option_names=[])

@@ -1,4 +1,8 @@
-"""Whether the logins of a sync check would ask the operator anything, as far as the settings tell."""
+"""Decides from the settings whether a sync check can log in without asking the operator anything.
+
+A sync check compares the keys of a cluster's HSMs, and logs in as crypto users for that. The UI starts one by itself
+only if no password prompt or keyring dialog can appear.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +27,10 @@ def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
 
 
 def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
-    """Return whether a cluster may get its first check without a key.
+    """Return whether the UI may start a cluster's first sync check without the user's request.
 
-    A keyring or a command can open a dialog of its own, and a protected context logs in only on request.
+    It may not if a password comes from a keyring or a command, which can open a dialog of its own, or if the context is
+    protected and so logs in only on request.
     """
     context = connection.context_of(cluster)
     if context.protect or not has_client_host(context):

@@ -1,6 +1,8 @@
-"""Summarize a comparison of replicas: what agrees, what differs and where.
+"""Condenses the report of a key comparison into what the screens show: what agrees, what differs and where.
 
-The time grows with keys × replicas, so this runs on a thread. Imported when the first replica has answered.
+A *replica* is an HSM or a PKCS#11 token whose keys were read separately. The report has a row for each key, with a
+`Cell` (the result for that key) for each replica. The work grows with keys × replicas, so it runs on a thread. This
+module is imported only when the first replica has answered.
 """
 
 from __future__ import annotations
@@ -20,19 +22,19 @@ from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.key import Identity, Key
 
-_SHORT = {
+_CELL_PHRASES = {
     Cell.MISSING: "lacks",
     Cell.DIFFERENT: "different key value:",
     Cell.ATTRIBUTES: "different attributes:",
     Cell.CHANGING: "may differ in",
     Cell.HEALING: "still receiving",
 }
-"""Words beside the name of one replica."""
+"""The words between the name of a replica and the keys that have this result on it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgreeingKeys:
-    """The keys that agree."""
+    """One table row that stands for all keys that agree on every replica."""
 
     worst: Cell
     count: int
@@ -46,12 +48,13 @@ class CheckSummary:
 
     report: Report
     words: str
+    """The report's verdict as text."""
     different: tuple[ComparedKey, ...]
     """Keys that differ or are still changing, worst first."""
     wrong: int
-    """How many of these differ."""
+    """The number of keys in `different` that really differ, and are not just changing."""
     agreements: tuple[AgreeingKeys, ...]
-    """The keys that agree as one row; none if there are none."""
+    """One row for all keys that agree; empty if no key agrees."""
     worst: Mapping[str, Cell]
     """The worst result by replica name."""
     problems: tuple[Problem, ...]
@@ -69,7 +72,7 @@ def summarize(report: Report) -> CheckSummary:
     names = [reading.replica.name for reading in report.readings]
     worst = {}
     if distinct_rows:
-        worst = dict(zip(names, _weakest(distinct_rows), strict=True))
+        worst = dict(zip(names, _weakest_cells(distinct_rows), strict=True))
     return CheckSummary(
         report=report,
         words=report.words,
@@ -78,45 +81,53 @@ def summarize(report: Report) -> CheckSummary:
         agreements=tuple(_agreeing(report.rows[len(different) :])),
         worst=worst,
         problems=comparison_problems(report),
-        reasons=dict(_reasons(report, different)),
-        listed=_listed(report),
+        reasons=dict(_replica_problems(report, different)),
+        listed=_keys_of_first_replica(report),
     )
 
 
 def _agreeing(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
     """Combine the keys that agree, if there are any."""
     if rows:
-        yield AgreeingKeys(worst=rows[0].worst, count=len(rows), cells=_weakest({row.cells for row in rows}))
+        yield AgreeingKeys(worst=rows[0].worst, count=len(rows), cells=_weakest_cells({row.cells for row in rows}))
 
 
-def _weakest(rows: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:
+def _weakest_cells(rows: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:
     """Return the weakest result of each replica."""
     return tuple(min(column, key=lambda cell: rank(cell.mark)) for column in zip(*rows, strict=True))
 
 
-def _listed(report: Report) -> Mapping[Identity, tuple[Key, ...]]:
-    first = next((reading.outcome.value for reading in report.readings if isinstance(reading.outcome, Ok)), None)
-    listed: dict[Identity, tuple[Key, ...]] = {}
-    if first is None:
-        return listed
-    for key in first.keys:
-        listed[key.identity] = (*listed.get(key.identity, ()), key)
-    return listed
+def _keys_of_first_replica(report: Report) -> Mapping[Identity, tuple[Key, ...]]:
+    """Return the keys of the first replica that could be read, grouped by their identity."""
+    first_listing = next(
+        (reading.outcome.value for reading in report.readings if isinstance(reading.outcome, Ok)), None
+    )
+    keys_by_identity: dict[Identity, tuple[Key, ...]] = {}
+    if first_listing is None:
+        return keys_by_identity
+    for key in first_listing.keys:
+        keys_by_identity[key.identity] = (*keys_by_identity.get(key.identity, ()), key)
+    return keys_by_identity
 
 
-def _reasons(report: Report, different: Sequence[ComparedKey]) -> Iterator[tuple[str, str]]:
-    """Yield what is wrong with each replica."""
+def _replica_problems(report: Report, different: Sequence[ComparedKey]) -> Iterator[tuple[str, str]]:
+    """Yield the name of each replica that is unreadable or differs, and a few words on what is wrong."""
     for index, reading in enumerate(report.readings):
         name = reading.replica.name
         if isinstance(reading.outcome, Failed):
             yield name, reading.replica.absent or reason_of(reading.outcome.error)
             continue
-        keys: dict[Cell, list[str]] = {}
+        key_names_by_cell: dict[Cell, list[str]] = {}
         for row in different:
-            if row.cells[index] in _SHORT:
-                keys.setdefault(row.cells[index], []).append(str(row.identity))
-        if keys:
-            yield name, " · ".join(f"{_SHORT[cell]} {_name_or_count(names)}" for cell, names in keys.items())
+            if row.cells[index] in _CELL_PHRASES:
+                key_names_by_cell.setdefault(row.cells[index], []).append(str(row.identity))
+        if key_names_by_cell:
+            yield (
+                name,
+                " · ".join(
+                    f"{_CELL_PHRASES[cell]} {_name_or_count(names)}" for cell, names in key_names_by_cell.items()
+                ),
+            )
 
 
 def _name_or_count(names: Sequence[str]) -> str:

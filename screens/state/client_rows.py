@@ -1,4 +1,9 @@
-"""A row for each client host: the clusters that it serves, what `client check` finds there, and its last test."""
+"""The data behind the Clients screen: one `ClientRow` for each client host of the context.
+
+`read_host` runs the checks of `hsmctl client check` on a host, and `read_probes` loads the stored *probes*, which are
+earlier connection tests from a host to an HSM. A row combines both with the problems that `status` reports for the
+host. From these it derives its texts, its `Mark` (a status symbol such as ✓) and the suggested fix.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +53,7 @@ _BRIEFS = {
     ("availability check", FindingLevel.WARN): "availability check is off",
     ("availability check", FindingLevel.BAD): "refuses keys with one HSM",
 }
-"""For the findings whose own words are too long for a row."""
+"""Short texts, by topic and level, for the findings whose message is too long for a row."""
 
 
 class ClusterCheck(NamedTuple):
@@ -73,42 +78,45 @@ class ClientRow(NamedTuple):
 
     entry: ClientEntry
     given: Sequence[Cluster]
-    """The clusters to which the context gives it."""
+    """The clusters to which the context's settings assign this host."""
     outcome: Outcome[HostReading] | None = None
-    """None until it has answered, and for a client that cannot be asked."""
+    """The result of reading the host; None until it has answered, and for a host that cannot be asked."""
     probes: Sequence[PastProbe] = ()
     path_problems: Sequence[Problem] = ()
-    """What the status finds on its network path, worst first."""
+    """The problems that `status` finds on the network path from this host, worst first."""
     known: KnownProblems = KnownProblems()
-    """The problems of its clusters."""
+    """All known problems of the host's clusters."""
 
     @property
     def name(self) -> str:
-        """Return its name in the context."""
+        """The host's name in the context."""
         return self.entry.name
 
     @property
     def is_readable(self) -> bool:
-        """Return whether hsmctl can run programs on it."""
+        """Whether hsmctl can run programs on the host, remotely or because it is this machine."""
         return self.entry.remote or self.entry.name == LOCAL
 
     @property
     def reading(self) -> HostReading | None:
-        """Return its answer."""
+        """What was read from the host; None if it has not answered or the read failed."""
         if isinstance(self.outcome, Ok):
             return self.outcome.value
         return None
 
     @property
     def error(self) -> HsmctlError | None:
-        """Return why it could not be read."""
+        """The error that kept the host from being read, if any."""
         if isinstance(self.outcome, Failed):
             return self.outcome.error
         return None
 
     @property
     def clusters(self) -> Sequence[Cluster]:
-        """Return the clusters that it was checked for; until it has answered, the one that the context gives it."""
+        """The clusters that the host was checked for.
+
+        Until the host has answered, this is its assigned cluster, provided it has exactly one.
+        """
         if self.reading:
             return [check.cluster for check in self.reading.checks]
         if len(self.given) == 1:
@@ -126,21 +134,21 @@ class ClientRow(NamedTuple):
 
     @property
     def cluster(self) -> Cluster | None:
-        """Return the cluster that commands about it concern: that of its worst problem, or its first."""
+        """The cluster that commands for this host act on: that of its worst finding, or else its first."""
         if problems := self.problems:
             return problems[0][0]
         return next(iter(self.clusters), None)
 
     @property
     def sdk(self) -> str:
-        """Return the versions of its components."""
+        """The versions of the Client SDK components on the host, separated by commas."""
         if self.reading is None:
             return ""
         return ", ".join(sorted({component.version for component in self.reading.state.components} - {""}))
 
     @property
     def configuration(self) -> tuple[Mark, str]:
-        """Return the result of its check in a few words, or what is wrong with its network path if that is worse."""
+        """The mark and a few words for the host's check, or for its network problem if that is worse."""
         mark, words = self._check_result
         if mark.tone is Tone.GOOD and self.problem and not self.path_problems:
             return self.problem.mark, self.problem.says
@@ -170,13 +178,13 @@ class ClientRow(NamedTuple):
 
     @property
     def failed_probes(self) -> list[PastProbe]:
-        """Return the HSMs that its last test did not reach, or could not try."""
+        """The stored connection tests that did not reach their HSM or could not be tried, worst first."""
         failed = [probe for probe in self.probes if probe.verdict is not NetVerdict.REACHABLE]
         return sorted(failed, key=lambda probe: rank(probe.verdict.mark))
 
     @property
     def last_test(self) -> tuple[Mark, str, datetime] | None:
-        """Return the result of its last connection test, with the time of its oldest part."""
+        """The mark of the stored tests, the HSMs reached as in `2/3`, and the time of the oldest test."""
         if not self.probes:
             return None
         hsms = {probe.hsm_id for probe in self.probes}
@@ -189,7 +197,10 @@ class ClientRow(NamedTuple):
 
     @property
     def last_connection(self) -> tuple[Mark, str, datetime] | None:
-        """Return whether cloudhsm-cli connected during its check, and when. Only a full success is stored as a test."""
+        """The mark, word and time of cloudhsm-cli's attempt to connect during the check, if it made one.
+
+        Only a complete success is also stored as a connection test.
+        """
         if self.reading is None:
             return None
         findings = (finding for check in self.reading.checks for finding in check.findings)
@@ -202,7 +213,7 @@ class ClientRow(NamedTuple):
 
     @property
     def mark(self) -> Mark:
-        """Return its sign, which is no better than its check and its last test."""
+        """The row's status symbol, which is no better than the host's check and its last connection test."""
         marks = [self.configuration[0]]
         if test := self.last_test:
             marks.append(test[0])
@@ -210,7 +221,7 @@ class ClientRow(NamedTuple):
 
     @property
     def problem(self) -> Problem | None:
-        """Return the worst problem that the status has with it."""
+        """The worst problem that `status` reports for this host, if any."""
         return next(filter(client_subject(self.name), self.known.problems), None)
 
     @property
@@ -219,7 +230,7 @@ class ClientRow(NamedTuple):
         if self.error:
             return Fix(says=self.error.hint)
         if self.reading and not self.reading.is_set_up and self.given:
-            return self._command("add", "Set it up")
+            return self._client_command_fix("add", "Set it up")
         step = self.problem.next_step if self.problem else NO_FIX
         leads_here = isinstance(step.command, Command) and step.command.verb == "client check"
         if step and not leads_here:
@@ -228,7 +239,7 @@ class ClientRow(NamedTuple):
             if finding.what == "configuration" and not isinstance(finding.fix, Command):
                 return Fix(says=finding.fix)
             if finding.what in _FIXED_BY_HSMCTL and finding.what != OTHER_CLUSTER:
-                return self._command("fix", "Fix its configuration", cluster)
+                return self._client_command_fix("fix", "Fix its configuration", cluster)
         if self.failed_probes or self.path_problems:
             explain = Command("net explain", cluster=SAME_CLUSTER, options={"--client": self.name})
             return Fix(command=explain, title="Show the blocked hop")
@@ -236,55 +247,65 @@ class ClientRow(NamedTuple):
             return Fix(says=problems[0][1].fix)
         return NO_FIX
 
-    def _command(self, verb: str, title: str, cluster: Cluster | None = None) -> Fix:
+    def _client_command_fix(self, verb: str, title: str, cluster: Cluster | None = None) -> Fix:
+        """Return a fix that runs `hsmctl client VERB` for this host."""
         cluster = cluster or self.cluster
         cluster_id = cluster.cluster_id if cluster else SAME_CLUSTER
         return Fix(command=Command(f"client {verb}", self.name, cluster=cluster_id), title=title)
 
 
 def finding_words(finding: ClientFinding) -> str:
-    """Return a finding with what it is about, unless its words name that."""
+    """Return a finding's message, prefixed with its topic unless the message already names that."""
     if finding.what in ("connection", "port", OTHER_CLUSTER):
         return finding.says
     return f"{finding.what}: {finding.says}"
 
 
 def clients_verdict(rows: Sequence[ClientRow]) -> tuple[Mark, str, str]:
-    """Return the sign, the word and the sentence for all hosts; it passes only what was seen."""
+    """Return the mark, word and sentence of the screen's banner. Only hosts that were read count as passed."""
     if not rows:
         return Mark.UNPROVEN, "empty", "No client hosts"
     total = counted(len(rows), "client")
-    troubled = [row for row in rows if row.mark in (Mark.BAD, Mark.ATTENTION, Mark.PARTIAL)]
-    unknown = [row.name for row in rows if row.mark is Mark.UNREADABLE]
-    if troubled:
-        says = f"Problems on {len(troubled)} of {total}: {listed([row.name for row in troubled], 3)}"
-        if unknown:
-            says += f"; could not check {listed(unknown, 2)}"
-        if any(row.mark is Mark.BAD for row in troubled):
-            return Mark.BAD, "failed", says
-        return Mark.ATTENTION, "warning", says
-    if unknown:
-        return Mark.UNREADABLE, "unknown", f"Could not check {len(unknown)} of {total}: {listed(unknown, 3)}"
+    rows_with_problems = [row for row in rows if row.mark in (Mark.BAD, Mark.ATTENTION, Mark.PARTIAL)]
+    unreadable_names = [row.name for row in rows if row.mark is Mark.UNREADABLE]
+    if rows_with_problems:
+        summary = (
+            f"Problems on {len(rows_with_problems)} of {total}: {listed([row.name for row in rows_with_problems], 3)}"
+        )
+        if unreadable_names:
+            summary += f"; could not check {listed(unreadable_names, 2)}"
+        if any(row.mark is Mark.BAD for row in rows_with_problems):
+            return Mark.BAD, "failed", summary
+        return Mark.ATTENTION, "warning", summary
+    if unreadable_names:
+        return (
+            Mark.UNREADABLE,
+            "unknown",
+            f"Could not check {len(unreadable_names)} of {total}: {listed(unreadable_names, 3)}",
+        )
     readable = [row for row in rows if row.is_readable]
-    if awaited := [row.name for row in readable if row.outcome is None]:
-        return Mark.PENDING, "checking", f"Waiting for {listed(awaited, 3)}"
+    if awaited_names := [row.name for row in readable if row.outcome is None]:
+        return Mark.PENDING, "checking", f"Waiting for {listed(awaited_names, 3)}"
     if not readable:
         return Mark.UNPROVEN, "not checked", "No client has an SSH host; Network (5) shows their paths"
-    says = f"No problems found on {counted(len(readable), 'client')}"
+    summary = f"No problems found on {counted(len(readable), 'client')}"
     if unchecked := len(rows) - len(readable):
-        says += f"; {unchecked} without an SSH host not checked"
-    return NO_FINDING, "passed", says
+        summary += f"; {unchecked} without an SSH host not checked"
+    return NO_FINDING, "passed", summary
 
 
 def path_problems(problems: Iterable[Problem], host: str) -> list[Problem]:
-    """Return the problems of a host's network path. Its row has its check and its test from their own sources."""
-    of_host = (problem for problem in problems if problem.client == host and problem.topic is StatusTopic.REACH)
-    of_checks = (Cause.CLIENT_SETUP, Cause.PROBE_FAILED, Cause.NOT_CONNECTED)
-    return [problem for problem in of_host if problem.cause not in of_checks and problem.error is None]
+    """Return the problems of a host's network path.
+
+    Problems that come from client checks and connection tests are left out, because the row reads those itself.
+    """
+    host_problems = (problem for problem in problems if problem.client == host and problem.topic is StatusTopic.REACH)
+    check_causes = (Cause.CLIENT_SETUP, Cause.PROBE_FAILED, Cause.NOT_CONNECTED)
+    return [problem for problem in host_problems if problem.cause not in check_causes and problem.error is None]
 
 
 def given_clusters(connection: Connection, clusters: Iterable[Cluster], host: str) -> list[Cluster]:
-    """Return the clusters to which the context gives a host."""
+    """Return the clusters to which the context's settings assign a host."""
     return [cluster for cluster in clusters if connection.host_names(cluster, (host,))]
 
 
@@ -297,16 +318,16 @@ def read_host(connection: Connection, host: str) -> HostReading:
     state = within(lambda: connection.clients.look(host), host, clock=connection.clock)
     clusters = connection.account.clusters()
     served_ids = connection.use(ClientSetups).ownership().clusters_of(state)
-    given = given_clusters(connection, clusters, host)
-    expected = [
+    assigned = given_clusters(connection, clusters, host)
+    expected_clusters = [
         cluster
         for cluster in clusters
         if cluster.cluster_id in served_ids or connection.use(ExpectedClients).is_listed_for(cluster, host)
     ]
-    if not expected and len(given) == 1:
-        expected = given
+    if not expected_clusters and len(assigned) == 1:
+        expected_clusters = assigned
     checks = []
-    for cluster in expected:
+    for cluster in expected_clusters:
         findings = connection.use(ClientChecks).check_state(
             cluster, state, connect_until=end_of_limit(connection.clock)
         )

@@ -1,4 +1,9 @@
-"""The problems that `status/rules` has judged, and the signs that clusters and HSMs get from them."""
+"""Looks up the problems of clusters and HSMs in a `FleetState`, and derives their status symbols.
+
+A `FleetState` is the UI's snapshot of one context and region. Its problems were already judged by `status/rules`, so
+the screens agree with `hsmctl status`. The symbol, a `Mark`, also reflects the UI's own sync check (the comparison of
+keys across HSMs) and whether data is still missing. `rank` orders marks with the worst first.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +38,7 @@ def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
 
 
 def unfinished_beside_clusters(fleet: FleetState) -> list[Problem]:
-    """Return the unfinished work that the status of no cluster names."""
+    """Return the problems about unfinished work that no cluster's status already reports."""
     named = named_by(fleet.statuses.values())
     return [problem for problem in fleet.unfinished if problem.about not in named]
 
@@ -44,7 +49,7 @@ def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
 
 
 def causes_of(cluster: Cluster, fleet: FleetState) -> list[Problem]:
-    """Return those that are listed and counted; the others are parts of them."""
+    """Return the cluster's root problems, which are listed and counted; leave out their consequences."""
     return [problem for problem in problems_of(cluster, fleet) if problem.follows_from is None]
 
 
@@ -58,24 +63,27 @@ def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Prob
 
 
 def waiting_mark(fleet: FleetState) -> Mark:
-    """Return the symbol of what the status has not answered yet."""
+    """Return the symbol for missing status data: pending, or unproven if reading the status failed."""
     return Mark.UNPROVEN if fleet.status_error else Mark.PENDING
 
 
 def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
-    """Return the symbol of a cluster: its worst problem, or how well its state is known. None is good too soon."""
-    known = fleet.known_problems(cluster)._replace(problems=causes_of(cluster, fleet))
-    if known.problems:
-        return sign_of(everything, known)
+    """Return the symbol of a cluster: that of its worst problem, or else how well its state is known.
+
+    A cluster is not shown as good before its status has been read and its keys checked.
+    """
+    known_problems = fleet.known_problems(cluster)._replace(problems=causes_of(cluster, fleet))
+    if known_problems.problems:
+        return sign_of(everything, known_problems)
     check = fleet.check(cluster).current
     # What a check of the evidence found is among the problems, unless it was repaired since.
     if check.coverage or (check.report is None and fleet.is_checked(cluster)):
-        seen = NO_FINDING
+        observed_mark = NO_FINDING
     else:
-        seen = check_mark(check)
-    if cluster.cluster_id not in fleet.statuses and rank(seen) >= rank(Mark.PENDING):
-        seen = waiting_mark(fleet)
-    return sign_of(everything, known, seen)
+        observed_mark = check_mark(check)
+    if cluster.cluster_id not in fleet.statuses and rank(observed_mark) >= rank(Mark.PENDING):
+        observed_mark = waiting_mark(fleet)
+    return sign_of(everything, known_problems, observed_mark)
 
 
 def check_mark(check: SyncCheck) -> Mark:
@@ -94,13 +102,15 @@ def check_mark(check: SyncCheck) -> Mark:
 
 def hsm_marks(cluster: Cluster, fleet: FleetState) -> dict[str, Mark]:
     """Return the symbol of each HSM: the worst of its state, its problems, and what its keys showed."""
-    known = fleet.known_problems(cluster)
+    known_problems = fleet.known_problems(cluster)
     return {
-        hsm.hsm_id: sign_of(hsm_subject(hsm.hsm_id), known, _seen_of_hsm(hsm, cluster, fleet)) for hsm in cluster.hsms
+        hsm.hsm_id: sign_of(hsm_subject(hsm.hsm_id), known_problems, _observed_hsm_mark(hsm, cluster, fleet))
+        for hsm in cluster.hsms
     }
 
 
-def _seen_of_hsm(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
+def _observed_hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
+    """Return the worst symbol among an HSM's state, its keys, and the clients that cannot reach it."""
     if hsm.state is not HsmState.ACTIVE:
         return hsm.state.mark
     marks = [replica_mark(hsm.hsm_id, fleet.check(cluster))]
@@ -121,7 +131,7 @@ def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:
 
 
 def replica_mark(name: str, check: SyncCheck) -> Mark:
-    """Return the symbol of a replica: its worst key, or the result of the whole check if all keys are fine."""
+    """Return the symbol of one HSM or token: that of its worst key, or of the whole check if all are fine."""
     reading = check.reading(name)
     if check.judgement is None or reading is None:
         return Mark.PENDING if name in check.waiting_for else NO_FINDING

@@ -1,6 +1,8 @@
-"""How far a new cluster has come, in ten steps.
+"""Works out how far a new cluster has come, for the ten stages that the Initialization screen lists.
 
-It is read from AWS, the journal and the files of the initialization, so another process continues at the same step.
+`hsmctl cluster up` creates, initializes and activates a cluster with a plan of many steps; a `Stage` groups some of
+them. `read_progress` reads AWS, the journal of operations and the stored files of the initialization. Nothing is kept
+in memory alone, so another process continues at the same stage.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ class Stage(IntEnum):
 
     @property
     def title(self) -> str:
-        """Return its name in lists."""
+        """The name of the stage in the screen's list."""
         return _TITLES[self]
 
 
@@ -62,7 +64,7 @@ _TITLES = {
     Stage.USERS: "Crypto user",
     Stage.MORE_HSMS: "More AZs",
 }
-_OF_PLAN = {
+_STAGE_BY_PLAN_GROUP = {
     "Passwords": Stage.PREPARE,
     "Cluster": Stage.CLUSTER,
     "First HSM": Stage.FIRST_HSM,
@@ -79,7 +81,7 @@ _OF_PLAN = {
 
 def stage_by_step(plan: Plan) -> dict[int, Stage]:
     """Return the stage of each step of a `cluster up`, by its number."""
-    return {number: _OF_PLAN[name] for name, numbers in stages(plan.steps).items() for number in numbers}
+    return {number: _STAGE_BY_PLAN_GROUP[name] for name, numbers in stages(plan.steps).items() for number in numbers}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -87,18 +89,20 @@ class ClusterProgress:
     """What is known about a cluster that is being brought up."""
 
     at: datetime | None = None
+    """When this was read; None before the first read."""
     cluster: Cluster | None = None
     operation: Operation | None = None
-    """Its last `cluster up` that is open or finished."""
+    """The cluster's last `cluster up` that is open or finished."""
     interrupted: tuple[Operation, ...] = ()
-    """Its open operations that no process is running."""
+    """The cluster's open operations that no process is running."""
     status: InitializationStatus | None = None
     initialization: Initialization = field(default_factory=lambda: Initialization(cluster_id=""))
     certificates: Mapping[str, CertificateSummary] = field(default_factory=dict)
     """The trust anchor and the signed certificate, by the names of their files."""
     transcript: tuple[str, ...] = ()
     sources: tuple[str, ...] | HsmctlError | None = None
-    """Whom the security group allows; None once the cluster is activated."""
+    """The sources that the cluster's security group allows, or the error from reading them. None once the cluster is
+    activated, and for a restore."""
 
     @property
     def open_operation(self) -> Operation | None:
@@ -110,14 +114,14 @@ class ClusterProgress:
 
     @property
     def after_pause(self) -> Command | None:
-        """Return the command that goes on, if the operation has stopped for an offline CA."""
+        """The command that continues the operation, if that has stopped to wait for an offline CA."""
         if self.cluster and self.operation:
             return continuation(self.cluster, (self.operation,))
         return None
 
     @cached_property
     def records(self) -> Mapping[Stage, tuple[StepRecord, ...]]:
-        """Return the steps of the operation."""
+        """The journal's records of the operation's steps, by stage."""
         records_by_stage: dict[Stage, tuple[StepRecord, ...]] = {}
         if operation := self.operation:
             for number, stage in stage_by_step(operation.plan).items():
@@ -144,8 +148,8 @@ class ClusterProgress:
 
     @cached_property
     def passed(self) -> Mapping[Stage, Mark]:
-        """Return the steps that lie behind, each with what is known about it."""
-        marks = self._shown_by_cluster()
+        """The completed stages, each with a mark for how its result is known, such as proved or reported."""
+        marks = self._stages_evident_from_cluster()
         for stage, records in self.records.items():
             if any(record.state is not StepState.DONE for record in records):
                 marks.pop(stage, None)
@@ -167,42 +171,51 @@ class ClusterProgress:
             return timedelta()
         return sum((record.step.usual for record in self.open_operation.left if record.step.usual), timedelta())
 
-    def _shown_by_cluster(self) -> dict[Stage, Mark]:
-        """Return what the cluster and its files show. They say nothing about client hosts and users."""
+    def _stages_evident_from_cluster(self) -> dict[Stage, Mark]:
+        """Return the stages that the cluster's state and stored files show to be complete, with their marks.
+
+        These sources say nothing about client hosts and users, so those stages are marked as unproven, except the users
+        of a restored cluster.
+        """
         cluster = self.cluster
         stored = self.initialization
         if cluster is None:
             return {}
-        sent = not needs_signature(cluster)
-        active = not needs_activation(cluster)
+        certificate_sent = not needs_signature(cluster)
+        is_activated = not needs_activation(cluster)
         csr_unchanged = self.status is None or self.status.stage is not InitializationStep.CHANGED
         reached = {
             Stage.PREPARE: True,
             Stage.CLUSTER: cluster.state is not ClusterState.CREATE_IN_PROGRESS,
-            Stage.FIRST_HSM: bool(cluster.active_hsms) and (sent or bool(cluster.certificates.csr)),
-            Stage.VERIFY: sent or (csr_unchanged and bool(stored.verified_sha256)),
-            Stage.SIGN: sent or (csr_unchanged and bool(stored.signed_sha256)),
-            Stage.CLIENT: sent,
-            Stage.INITIALIZE: sent and cluster.state is not ClusterState.INITIALIZE_IN_PROGRESS,
-            Stage.ACTIVATE: active,
-            Stage.USERS: active,
-            Stage.MORE_HSMS: active and len(cluster.active_zones) > 1,
+            Stage.FIRST_HSM: bool(cluster.active_hsms) and (certificate_sent or bool(cluster.certificates.csr)),
+            Stage.VERIFY: certificate_sent or (csr_unchanged and bool(stored.verified_sha256)),
+            Stage.SIGN: certificate_sent or (csr_unchanged and bool(stored.signed_sha256)),
+            Stage.CLIENT: certificate_sent,
+            Stage.INITIALIZE: certificate_sent and cluster.state is not ClusterState.INITIALIZE_IN_PROGRESS,
+            Stage.ACTIVATE: is_activated,
+            Stage.USERS: is_activated,
+            Stage.MORE_HSMS: is_activated and len(cluster.active_zones) > 1,
         }
         if stored.unverified:
-            verified = Mark.ATTENTION
+            verification_mark = Mark.ATTENTION
         elif stored.statements:
-            verified = Mark.PROVED
+            verification_mark = Mark.PROVED
         else:
-            verified = Mark.UNPROVEN
+            verification_mark = Mark.UNPROVEN
         marks = {Stage.CLIENT: Mark.UNPROVEN}
         if not cluster.source_backup_id:  # a backup takes the place of these steps
-            marks |= {Stage.VERIFY: verified, Stage.USERS: Mark.UNPROVEN}
-        return {stage: marks.get(stage, Mark.REPORTED) for stage, holds in reached.items() if holds}
+            marks |= {Stage.VERIFY: verification_mark, Stage.USERS: Mark.UNPROVEN}
+        return {stage: marks.get(stage, Mark.REPORTED) for stage, is_reached in reached.items() if is_reached}
 
 
 def read_progress(connection: Connection, cluster_id: str, started_here: Collection[str]) -> ClusterProgress:
-    """Read the progress of a cluster; without an id, of the last new one that is unfinished or was started here."""
-    operation = _last_up(connection, cluster_id, started_here)
+    """Read the progress of a cluster.
+
+    Args:
+        cluster_id: The cluster; empty for the newest `cluster up` that is unfinished or in `started_here`.
+        started_here: The ids of the operations that this UI has started.
+    """
+    operation = _last_up_operation(connection, cluster_id, started_here)
     name = cluster_id
     target = cluster_id
     if operation and not cluster_id:
@@ -227,12 +240,15 @@ def read_progress(connection: Connection, cluster_id: str, started_here: Collect
         transcript=store.transcript(name),
     )
     if needs_activation(cluster) and not progress.is_restore:
-        return replace(progress, sources=_sources(connection, cluster))
+        return replace(progress, sources=_allowed_sources(connection, cluster))
     return progress
 
 
-def _last_up(connection: Connection, cluster_id: str, started_here: Collection[str]) -> Operation | None:
-    """Return the cluster's last `cluster up`; without an id, the last here that is open or was started here."""
+def _last_up_operation(connection: Connection, cluster_id: str, started_here: Collection[str]) -> Operation | None:
+    """Return the cluster's last `cluster up` operation.
+
+    Without a cluster id, return the last one in this account and region that is open or was started by this UI.
+    """
     states = (OperationState.OPEN, OperationState.FINISHED)
     ups = [up for up in reversed(connection.operations.current()) if up.plan.noun == NOUN and up.state in states]
     if cluster_id:
@@ -244,7 +260,8 @@ def _last_up(connection: Connection, cluster_id: str, started_here: Collection[s
     return next((up for up in ups if (up.plan.region, up.plan.account) == region_and_account), None)
 
 
-def _sources(connection: Connection, cluster: Cluster) -> tuple[str, ...] | HsmctlError:
+def _allowed_sources(connection: Connection, cluster: Cluster) -> tuple[str, ...] | HsmctlError:
+    """Return the sources that the cluster's security group allows, with client names, or else the error."""
     names = {entry.source: f"{entry.name} ({entry.source})" for entry in connection.context.clients}
     try:
         return tuple(names.get(source, source) for source in connection.use(AwsClusterGroups).sources(cluster))

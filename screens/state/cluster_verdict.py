@@ -1,4 +1,9 @@
-"""The verdict on a cluster in a word and a sentence, and on each of its areas."""
+"""Puts the state of a cluster into the mark, word and sentence that the screens' banners show.
+
+The input is a `FleetState`, the UI's snapshot of one context and region, with the problems that `status` has found. A
+`Mark` is a status symbol such as ✓. An *area* is one aspect of a cluster (HSMs, key sync, users, network, backups,
+certificates) and has its own mark. `last_known` condenses the verdicts for the next start of the UI.
+"""
 
 from __future__ import annotations
 
@@ -37,15 +42,16 @@ from hsmctl.status.rules.client_findings import failed_probes
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty
 
-_FAILURES = {"sync": "not in sync", "net": "blocked"}
-_SUBJECTS = {"sync": "keys", "user": "users", "net": "network", "hsm": "HSM", "backups": "backups", "kms": "KMS"}
-_WORDS = {StatusSeverity.UNKNOWN: "unknown", StatusSeverity.PENDING: "changing"}
-_NAMES = {Cause.PROBE_FAILED: "connection test failed", Cause.CLIENT_SETUP: "client configuration"}
+_CRITICAL_WORD_BY_SCREEN = {"sync": "not in sync", "net": "blocked"}
+_TOPIC_BY_SCREEN = {"sync": "keys", "user": "users", "net": "network", "hsm": "HSM", "backups": "backups", "kms": "KMS"}
+_WORD_BY_SEVERITY = {StatusSeverity.UNKNOWN: "unknown", StatusSeverity.PENDING: "changing"}
+_PHRASE_BY_CAUSE = {Cause.PROBE_FAILED: "connection test failed", Cause.CLIENT_SETUP: "client configuration"}
 _AREAS = (
     ("Users", "user", StatusTopic.USERS),
     ("Network", "net", StatusTopic.REACH),
     ("Backups", "backups", StatusTopic.BACKUP),
 )
+"""The title, screen name and status topic of the areas that need no special treatment."""
 
 
 class Verdict(NamedTuple):
@@ -57,7 +63,7 @@ class Verdict(NamedTuple):
 
 
 STOPPED = Verdict(Mark.UNREADABLE, "stopped", "The lab is not running")
-_OLD = Verdict(Mark.UNPROVEN, "outdated", "The status is not current. Press r to read it again.")
+_OUTDATED = Verdict(Mark.UNPROVEN, "outdated", "The status is not current. Press r to read it again.")
 
 
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
@@ -81,7 +87,7 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
     if mark.tone is Tone.GOOD:
         return Verdict(mark, "healthy", f"No problems found on {hsms}")
     if cluster.cluster_id in fleet.old_statuses:
-        return _OLD
+        return _OUTDATED
     if mark is Mark.PENDING:
         return Verdict(mark, "checking", f"Reading metrics, keys, users and the network of {hsms}")
     if passed_at := fleet.passed_at(cluster):
@@ -90,7 +96,7 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
 
 
 def checked_earlier(passed_at: datetime) -> Verdict:
-    """Return the verdict on keys that only a recorded check has seen; they may have changed since."""
+    """Return the verdict for keys that passed a stored check only; they may have changed since."""
     says = f"The last sync check passed at {instant(passed_at)}. Press c to check again."
     return Verdict(Mark.UNPROVEN, "checked earlier", says)
 
@@ -101,26 +107,31 @@ def problem_verdict(problem: Problem) -> Verdict:
 
 
 def verdict_of(subject: Subject, known: KnownProblems, seen: tuple[Mark, str, str]) -> Verdict:
-    """Return the sign of a subject with its words. `seen` is a screen's verdict on what it has read itself."""
-    own = Verdict(*seen)
-    if problem := deciding_problem(subject, known, own.mark):
+    """Return the verdict on one part of a cluster, combining known problems with a screen's own result.
+
+    Args:
+        subject: A predicate that selects the problems about that part.
+        seen: The mark, word and sentence for what the screen has read itself.
+    """
+    screen_verdict = Verdict(*seen)
+    if problem := deciding_problem(subject, known, screen_verdict.mark):
         return problem_verdict(problem)
-    if sign_of(subject, known, own.mark) is own.mark:
-        return own
-    return _OLD
+    if sign_of(subject, known, screen_verdict.mark) is screen_verdict.mark:
+        return screen_verdict
+    return _OUTDATED
 
 
 def problem_word(worst: Problem) -> str:
-    """Return the verdict that a problem causes."""
+    """Return the banner's word, such as `critical`, for a cluster whose worst problem is this one."""
     if worst.severity is StatusSeverity.CRITICAL:
-        return _FAILURES.get(screen_of(worst), "critical")
+        return _CRITICAL_WORD_BY_SCREEN.get(screen_of(worst), "critical")
     if worst.severity is StatusSeverity.PENDING and worst.remedy.repair and worst.remedy.repair.title:
         return "repairing"
-    return _WORDS.get(worst.severity, "warning")
+    return _WORD_BY_SEVERITY.get(worst.severity, "warning")
 
 
 def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
-    """Count what is wrong; the list below the banner names it."""
+    """Return the banner's sentence, which counts the problems; the list below it has the details."""
     if all(problem.sync_finding and problem.cause is Cause.MISSING for problem in problems):
         verb = "is" if len(problems) == 1 else "are"
         return f"{counted(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
@@ -140,17 +151,17 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
 
 
 def _problem_phrase(problem: Problem) -> str:
-    """Say in a few words what is wrong; `brief` alone is written for a column that names the subject."""
+    """Say in a few words what is wrong and where. `problem.brief` alone often lacks the where."""
     if problem.remedy.repair and problem.remedy.repair.awaits_last_check:
         return problem.brief
     if problem.cause is Cause.NOT_CONNECTED and problem.topic is StatusTopic.REACH:
         return "client not connected"
-    if problem.cause in _NAMES:
-        return _NAMES[problem.cause]
+    if problem.cause in _PHRASE_BY_CAUSE:
+        return _PHRASE_BY_CAUSE[problem.cause]
     if problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY:
         return "certificate expired" if problem.severity is StatusSeverity.CRITICAL else "certificate expiring"
     screen = screen_of(problem)
-    subject = _SUBJECTS.get(screen, "")
+    subject = _TOPIC_BY_SCREEN.get(screen, "")
     is_critical = problem.severity is StatusSeverity.CRITICAL
     if problem.severity is StatusSeverity.UNKNOWN:
         return f"{subject or 'cluster'} not fully checked"
@@ -163,7 +174,7 @@ def _problem_phrase(problem: Problem) -> str:
 
 
 def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | None, str]]:
-    """Yield the sign and the name of each area; None for an area that there is nothing to say about."""
+    """Yield the mark and the title of each area; the mark is None if there is nothing to say about it."""
     mark = _area_mark(cluster, fleet, "hsm", StatusTopic.HSM)
     yield mark, _hsm_count(cluster, mark)
     yield _keys_mark(cluster, fleet), "Key sync"
@@ -173,7 +184,7 @@ def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | Non
 
 
 def _certificates_area(cluster: Cluster, fleet: FleetState) -> tuple[Mark | None, str]:
-    """Return the sign of the certificates, with a name that limits a pass to those that were read."""
+    """Return the mark and title for certificates. A pass is titled `Known certs` if some were not read."""
     mark = _area_mark(cluster, fleet, "", StatusTopic.CERTIFICATE)
     status = fleet.statuses.get(cluster.cluster_id)
     if mark and mark.tone is Tone.GOOD and status and status.facts and unread_kinds(status.facts):
@@ -182,7 +193,10 @@ def _certificates_area(cluster: Cluster, fleet: FleetState) -> tuple[Mark | None
 
 
 def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:
-    """Count the active HSMs, unless all are active and their sign is about something else."""
+    """Return the title of the HSM area, such as `2 of 3 HSMs active`.
+
+    If all HSMs are active but the mark is bad, the title is just `HSMs`, since the count would not explain the mark.
+    """
     active = len(cluster.active_hsms)
     total = counted(len(cluster.hsms), "HSM")
     if active < len(cluster.hsms):
@@ -193,8 +207,8 @@ def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:
 
 
 def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTopic) -> Mark | None:
-    known = fleet.known_problems(cluster)
-    marks = [problem.mark for problem in filter(area_subject(screen), known.problems)]
+    known_problems = fleet.known_problems(cluster)
+    marks = [problem.mark for problem in filter(area_subject(screen), known_problems.problems)]
     status = fleet.statuses.get(cluster.cluster_id)
     if status is None:
         return min(marks, key=rank, default=waiting_mark(fleet))
@@ -204,17 +218,19 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
         marks += (probe.verdict.mark for probe in failed_probes(status.facts))
     if not marks:
         return None
-    return sign_of(area_subject(screen), known, min(marks, key=rank))
+    return sign_of(area_subject(screen), known_problems, min(marks, key=rank))
 
 
 def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
-    known = fleet.known_problems(cluster)
-    keys = area_subject("sync")
+    known_problems = fleet.known_problems(cluster)
+    is_sync_problem = area_subject("sync")
     check = fleet.check(cluster).current
-    if any(map(keys, known.problems)):
-        return sign_of(keys, known)
+    if any(map(is_sync_problem, known_problems.problems)):
+        return sign_of(is_sync_problem, known_problems)
     if fleet.is_checked(cluster):
-        return sign_of(keys, known, Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else NO_FINDING)
+        return sign_of(
+            is_sync_problem, known_problems, Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else NO_FINDING
+        )
     if check.running:
         return Mark.PENDING
     if cluster.state.in_service and cluster.active_hsms:

@@ -1,7 +1,8 @@
-"""All commands of the terminal UI, each declared once.
+"""`UiCommand`, the declaration of one command of the terminal UI, with its availability tests and completion.
 
-The key binding, the key line, the command palette, completion after `:` and the help all come from these declarations.
-A command is carried out by the method `action_<name>` of the screen.
+The key binding, the line of keys at the bottom, the command palette, completion after `:` and the help all come from
+these declarations. Unless it opens a screen or a form, a command is carried out by the method `action_<name>` of the
+screen or the app. `command_list.py` declares the shared commands, and each view its own.
 """
 
 from __future__ import annotations
@@ -21,19 +22,19 @@ if TYPE_CHECKING:
 
 
 class CommandTarget(Protocol):
-    """A screen, as far as it decides whether a command can be used."""
+    """The attributes of a screen that decide whether a command is available on it."""
 
     @property
     def session(self) -> ContextSession:
-        """Its context and region."""
+        """The screen's context and region."""
 
     @property
     def cluster(self) -> Cluster | None:
-        """Its cluster, if it has one."""
+        """The cluster that the screen shows, if any."""
 
     @property
     def token(self) -> ShownToken | None:
-        """Its token, if it is about one."""
+        """The PKCS#11 token that the screen shows, if any."""
 
 
 class ArgumentKind(StrEnum):
@@ -68,12 +69,12 @@ class ArgumentKind(StrEnum):
 
 
 def always(_: CommandTarget) -> bool:
-    """Return True."""
+    """Return True; the availability test of a command that needs nothing."""
     return True
 
 
 def has_readable_keys(screen: CommandTarget) -> bool:
-    """Whether the keys of the screen's cluster can be checked in its state, or those of its token compared."""
+    """Return whether the screen's cluster is in service, or its token has other tokens to compare with."""
     if screen.cluster:
         return screen.cluster.state.in_service
     return screen.token is not None and has_several_tokens(screen)
@@ -85,12 +86,12 @@ def has_several_tokens(screen: CommandTarget) -> bool:
 
 
 def uses_aws(screen: CommandTarget) -> bool:
-    """Whether the context has more than tokens."""
+    """Return whether the context uses AWS, and not only PKCS#11 tokens."""
     return screen.session.uses_aws
 
 
 def about_cluster(screen: CommandTarget) -> bool:
-    """Whether the screen is about a cluster."""
+    """Return whether the screen shows one cluster."""
     return screen.cluster is not None
 
 
@@ -100,7 +101,7 @@ def needs_initialization(screen: CommandTarget) -> bool:
 
 
 def in_lab(screen: CommandTarget) -> bool:
-    """Whether this is the lab."""
+    """Return whether the context is that of the lab, which emulates AWS and HSMs."""
     return screen.session.lab
 
 
@@ -137,20 +138,21 @@ class UiCommand(NamedTuple):
     """Whether the command opens the screen of that name."""
     takes: ArgumentKind = ArgumentKind.NOTHING
     available: Callable[[CommandTarget], bool] = always
+    """Tells whether the command can be used on a given screen."""
     of_app: bool = False
     """Whether the app carries it out, not the screen."""
     changes: bool = False
-    """Whether it changes anything; then it asks to allow changes first."""
+    """Whether the command changes anything. The user must then allow changes first."""
     form: tuple[str, ...] = ()
     """The shell command whose form it opens, such as `key generate`."""
     shorthand: Callable[[str], str] | None = None
-    """Names the field of the form for an argument without its option, as in `:scale 8`."""
+    """Maps a bare argument, such as the 8 in `:scale 8`, to the name of the form field that it fills."""
     at_once: bool = False
-    """Whether the form is skipped if the screen knows all that is required."""
+    """Whether the form is skipped when the screen supplies all required values."""
 
     @property
     def title(self) -> str:
-        """Its text in the key line or the tab."""
+        """The command's text in the line of keys or on its tab."""
         return label_text(self.label or self.name.replace("_", " "))
 
     def runs(self, screen: CommandTarget) -> bool:
@@ -232,29 +234,30 @@ def completions(
     """Complete a `:` line, best match first. `arguments` returns the values for a kind of argument."""
     name, space, rest = line.lstrip().partition(" ")
     if not space:
-        beginning = [command for command in commands if command.name.startswith(name)]
+        matching_commands = [command for command in commands if command.name.startswith(name)]
         names = (
-            command.name for command in sorted(beginning, key=lambda command: (command.name != name, not command.noun))
+            command.name
+            for command in sorted(matching_commands, key=lambda command: (command.name != name, not command.noun))
         )
         return (
             *names,
             *(alias for command in commands for alias in command.aliases if name and alias.startswith(name)),
         )
-    takes = next(
+    argument_kind = next(
         (command.takes for command in commands if name in (command.name, *command.aliases)), ArgumentKind.NOTHING
     )
-    if takes is ArgumentKind.PATH:
+    if argument_kind is ArgumentKind.PATH:
         candidates = paths(rest.strip())
     else:
-        candidates = arguments(takes)
+        candidates = arguments(argument_kind)
     return tuple(f"{name} {argument}" for argument in candidates if argument.startswith(rest.strip()))
 
 
 def form_command(name: str, says: str, *path: str, changes: bool = True, label: str = "", key: str = "") -> UiCommand:
-    """Make a command that opens the form of a shell command, such as `key generate`."""
+    """Declare a command that opens the form of the shell command `path`; `says` is its help text."""
     return UiCommand(name=name, help=says, form=path, changes=changes, label=label, key=key)
 
 
 def report_command(name: str, says: str, *path: str, label: str = "", key: str = "") -> UiCommand:
-    """Make a command that shows the output of a shell command that only reads, without asking anything first."""
+    """Declare a command that runs the read-only shell command `path` at once and shows its output."""
     return UiCommand(name=name, help=says, form=path, label=label, key=key, at_once=True)

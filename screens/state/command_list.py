@@ -1,4 +1,9 @@
-"""The commands of every screen, and those of single screens that the configuration can give keys."""
+"""Declares the UI commands that are shared: those that open screens, and those that every screen has.
+
+It also has the commands of single screens to which the setting `ui.keys` may give keys, so that the setting can be
+checked without importing every screen. Each `UiCommand` yields a key binding, a name after `:`, a menu entry and a line
+of help. A *noun* is a command that opens the screen of the same name.
+"""
 
 from __future__ import annotations
 
@@ -18,26 +23,27 @@ from hsmctl.screens.state.command import (
 
 
 def _screen(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCommand:
+    """Declare the command that opens a screen; `shows` is its help text."""
     return UiCommand(name=name, label=label, key=key, help=shows, aliases=aliases, noun=True)
 
 
-def _of_cluster(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCommand:
+def _cluster_screen(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCommand:
     return _screen(name, label, key, shows, *aliases)._replace(takes=ArgumentKind.CLUSTER, available=uses_aws)
 
 
-def _of_cluster_or_token(name: str, label: str, key: str, shows: str) -> UiCommand:
+def _cluster_or_token_screen(name: str, label: str, key: str, shows: str) -> UiCommand:
     return _screen(name, label, key, shows)._replace(takes=ArgumentKind.CLUSTER_OR_TOKEN)
 
 
 FLEET = _screen("fleet", "Clusters", "0", "show all clusters, the worst first", "clusters")
-OVERVIEW = _of_cluster("overview", "Overview", "1,v", "show whether all is well with a cluster")
-CLUSTER = _of_cluster("cluster", "HSMs", "2", "list a cluster's HSMs", "hsms")
-KEY = _of_cluster_or_token("key", "Keys", "3,K", "browse the keys of a cluster or token")
-SYNC = _of_cluster_or_token("sync", "Sync", "4,s", "show whether every HSM has every key and user")
-NET = _of_cluster("net", "Network", "5,n", "show which client can reach which HSM", "network")
-USER = _of_cluster("user", "Users", "6,u", "list a cluster's users and quorum settings")
-BACKUPS = _of_cluster("backups", "Backups", "7", "list a cluster's backups", "backup")
-TIMELINE = _of_cluster("timeline", "Events", "8,t", "show what happened to a cluster and who did it", "events")
+OVERVIEW = _cluster_screen("overview", "Overview", "1,v", "show whether all is well with a cluster")
+CLUSTER = _cluster_screen("cluster", "HSMs", "2", "list a cluster's HSMs", "hsms")
+KEY = _cluster_or_token_screen("key", "Keys", "3,K", "browse the keys of a cluster or token")
+SYNC = _cluster_or_token_screen("sync", "Sync", "4,s", "show whether every HSM has every key and user")
+NET = _cluster_screen("net", "Network", "5,n", "show which client can reach which HSM", "network")
+USER = _cluster_screen("user", "Users", "6,u", "list a cluster's users and quorum settings")
+BACKUPS = _cluster_screen("backups", "Backups", "7", "list a cluster's backups", "backup")
+TIMELINE = _cluster_screen("timeline", "Events", "8,t", "show what happened to a cluster and who did it", "events")
 MORE = UiCommand(name="more", help="list the other screens", key="9")
 TABS = (OVERVIEW, CLUSTER, KEY, SYNC, NET, USER, BACKUPS, TIMELINE, MORE)
 TOKENS = _screen("token", "Tokens", "number_sign", "list the PKCS#11 tokens, and open their keys", "tokens")
@@ -49,11 +55,15 @@ CLIENTS = _screen("clients", "Clients", "at", "check, add and configure the clie
 HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(
     takes=ArgumentKind.HSM, available=uses_aws
 )
-INITIALIZATION = _of_cluster("ceremony", "Initialization", "I", "create a cluster, or finish the selected one", "init")
+INITIALIZATION = _cluster_screen(
+    "ceremony", "Initialization", "I", "create a cluster, or finish the selected one", "init"
+)
 OPERATION = _screen("operation", "Operations", "x", "show changes and their progress")
-POSTURE = _of_cluster("posture", "Posture", "A", "check a cluster and its AWS account as an auditor does")
+POSTURE = _cluster_screen("posture", "Posture", "A", "check a cluster and its AWS account as an auditor does")
 KMS = _screen("kms", "KMS", "M", "show KMS key stores, their keys, and imported keys")._replace(available=uses_aws)
-RECOVERY = _of_cluster("recovery", "Recovery", "R", "show restore tests, capacity, and what an AZ outage would mean")
+RECOVERY = _cluster_screen(
+    "recovery", "Recovery", "R", "show restore tests, capacity, and what an AZ outage would mean"
+)
 INTEGRATION = _screen("integration", "Integrations", "W", "check the servers and programs that use keys")
 TEAM = _screen("team", "Team", "", "show the shared state and who holds which lock")
 METRICS = _screen("metrics", "Metrics", "", "show the alerts for Prometheus and save its files")._replace(
@@ -192,6 +202,7 @@ def _hsm_change(verb: str, says: str, takes: ArgumentKind) -> UiCommand:
 
 
 def _count_or_zone(word: str) -> str:
+    """Return the form field that a bare argument of `:add` fills; empty if it is no number or AZ."""
     if word.isdecimal():
         return "count"
     if re.fullmatch(r"[a-z-]+-\d[a-z]", word):
@@ -249,4 +260,4 @@ ALL = (
 )
 """Commands that the configuration may name without loading all screens."""
 REPAIRS = (CHECK, HOLD, RELEASE, ADD, REMOVE, REPLACE)
-"""What the views of a whole cluster offer to check and repair it."""
+"""The commands with which the screens of a whole cluster check and repair it."""

@@ -1,4 +1,7 @@
-"""Completion with tab, for the `:` line and for form fields."""
+"""Tab completion for the `:` line and for form fields.
+
+`Completion` cycles through the matches as tab is pressed repeatedly. `paths` supplies the matches for file names.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from hsmctl.screens.state.file_lookups import FILES
 from hsmctl.base.home_paths import at_home
 
 MOST = 500
-"""Most entries of a folder that are read."""
+"""The largest number of entries that are read from one folder."""
 
 
 class Completion:
@@ -30,7 +33,7 @@ class Completion:
         return self._offered
 
     def begin(self, text: str) -> None:
-        """Make the first completion go through these matches, whatever is already typed."""
+        """Make tab cycle through the matches for `text`, even if the field already holds one of them."""
         self._offered = tuple(self._complete(text))
 
     def next(self, text: str) -> str | None:
@@ -47,11 +50,11 @@ class Completion:
 
 def paths(typed: str) -> Sequence[str]:
     """Return files and folders that begin with this text. Folders end with a slash; hidden files need a leading dot."""
-    return FILES.ask(typed, _listed, unknown=())
+    return FILES.ask(typed, _list_matching_paths, unknown=())
 
 
-def _listed(typed: str) -> Sequence[str]:
-    folder, slash, beginning = typed.rpartition("/")
+def _list_matching_paths(typed: str) -> Sequence[str]:
+    folder, slash, name_prefix = typed.rpartition("/")
     folder_path = Path()
     if slash:
         folder_path = at_home(folder + slash)
@@ -61,8 +64,8 @@ def _listed(typed: str) -> Sequence[str]:
         return ()
     matches = []
     for name, is_folder in sorted(entries):
-        is_hidden = name.startswith(".") and not beginning.startswith(".")
-        if name.startswith(beginning) and not is_hidden:
+        is_hidden = name.startswith(".") and not name_prefix.startswith(".")
+        if name.startswith(name_prefix) and not is_hidden:
             ending = "/" if is_folder else ""
             matches.append(f"{folder}{slash}{name}{ending}")
     return tuple(matches)

@@ -1,6 +1,8 @@
-"""What a context lacks for a new cluster, and the context that has it.
+"""Asks for the settings that a context lacks before the wizard can create a cluster in it.
 
-A read-only context is never made writable: what is typed goes into a second context beside it.
+`cluster up` needs a named context that allows changes, a client host, and a crypto user with a place for its password.
+`completion_form` builds the form for what is missing, and `complete_context` applies the answers. A read-only context
+is never made writable: the answers go into a copy with a new name.
 """
 
 from __future__ import annotations
@@ -23,8 +25,8 @@ from hsmctl.base.settings.loader import context_from, read
 from hsmctl.base.settings.typed import typed_settings, typed_value
 from hsmctl.host.rules.user import check_name
 
-_PLACES = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)
-_PLACES_TEXT = "secretsmanager:NAME, ssm:NAME or file:PATH"
+_SOURCE_KINDS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)
+_SOURCE_KINDS_TEXT = "secretsmanager:NAME, ssm:NAME or file:PATH"
 _SESSION_ONLY = "only until I quit"
 
 
@@ -36,41 +38,46 @@ def is_incomplete(context: Context) -> bool:
 def completion_form(context: Context) -> Form:
     """Return the form that asks for what the context lacks."""
     if not context.name:
-        about = "A new cluster needs a context with these settings."
+        introduction = "A new cluster needs a context with these settings."
     elif context.read_only:
-        about = f"{context.name} stays read-only. The cluster is created in a copy of it that allows changes."
+        introduction = f"{context.name} stays read-only. The cluster is created in a copy of it that allows changes."
     else:
-        about = f"A new cluster needs these settings, which {context.name} lacks."
-    fields = tuple(_fields(context))
-    return Form(path=("prepare",), title="Prepare a context", help=about, fields=fields, changes=False, plans=False)
+        introduction = f"A new cluster needs these settings, which {context.name} lacks."
+    fields = tuple(_missing_fields(context))
+    return Form(
+        path=("prepare",), title="Prepare a context", help=introduction, fields=fields, changes=False, plans=False
+    )
 
 
 def completed(context: Context, values: FieldValues, path: Path) -> Context:
-    """Return the context with the values of the form, which are saved in the file if that is wanted.
+    """Return the context with the form's values, and save them in the file `path` if the user chose that.
 
-    Raises:
-        HsmctlError: a value is missing or invalid, or the file cannot be written.
+    Raises HsmctlError if a value is missing or invalid, or the file cannot be written.
     """
-    typed: dict[str, str] = {}
-    for field in _fields(context):
-        typed[field.name] = next(iter(values.get(field.name, ())), "").strip()
-        if field.required and not typed[field.name]:
+    answers: dict[str, str] = {}
+    for field in _missing_fields(context):
+        answers[field.name] = next(iter(values.get(field.name, ())), "").strip()
+        if field.required and not answers[field.name]:
             raise UsageError(field.label, "a value is required", field.help)
-    name = typed.get("name", context.name)
+    name = answers.get("name", context.name)
     known_contexts = read(path)
     if _needs_copy(context):
         check_context_name(name)
         if name in known_contexts:
             raise UsageError(f"context {name}", "it exists", f"choose another name, or use it: :context {name}")
-    added = _added_settings(typed)
-    checked = context_from(name, {"user": context.user, **added} if context.user else added, path)
-    if typed["save"] != _SESSION_ONLY:
+    new_settings = _added_settings(answers)
+    validated_context = context_from(
+        name, {"user": context.user, **new_settings} if context.user else new_settings, path
+    )
+    if answers["save"] != _SESSION_ONLY:
         with editing(path) as file:
             if _needs_copy(context):
                 file.add_context(name, like=context.name)
                 file.set(name, {**_account_settings(context), "read_only": "false"})
-            file.set(name, typed_settings(added))
-    return replace(context, name=name, read_only=False, **{key: getattr(checked, key) for key in added})
+            file.set(name, typed_settings(new_settings))
+    return replace(
+        context, name=name, read_only=False, **{key: getattr(validated_context, key) for key in new_settings}
+    )
 
 
 def _has_crypto_user(context: Context) -> bool:
@@ -81,30 +88,42 @@ def _needs_copy(context: Context) -> bool:
     return context.read_only or not context.name
 
 
-def _fields(context: Context) -> Iterator[Field]:
+def _missing_fields(context: Context) -> Iterator[Field]:
     if _needs_copy(context):
-        proposed = f"{context.name}-admin" if context.name else "admin"
-        yield _text("name", "Context", "The name of the context that allows changes.", proposed)
+        proposed_name = f"{context.name}-admin" if context.name else "admin"
+        yield _required_text_field("name", "Context", "The name of the context that allows changes.", proposed_name)
     if not context.clients:
-        yield _text("host", "Client host", f"A host with cloudhsm-cli in the VPC, as for ssh; or {LOCAL}.")
-        says = "The host's instance or address; the cluster's security group then allows it."
-        yield replace(_text("source", "Its instance", says), required=False)
-        says = "Configure the client as root."
-        yield Field(name="sudo", option="", kind=FieldKind.FLAG, label="Use sudo", help=says)
+        yield _required_text_field(
+            "host", "Client host", f"A host with cloudhsm-cli in the VPC, as for ssh; or {LOCAL}."
+        )
+        help_text = "The host's instance or address; the cluster's security group then allows it."
+        yield replace(_required_text_field("source", "Its instance", help_text), required=False)
+        help_text = "Configure the client as root."
+        yield Field(name="sudo", option="", kind=FieldKind.FLAG, label="Use sudo", help=help_text)
     if not _has_crypto_user(context):
         if not context.user:
-            yield _text("user", "Crypto user", "The user that is created for applications and key checks.", "app")
-        says = f"Where its generated password is kept: {_PLACES_TEXT}."
-        yield _text("password", "Password in", says, f"secretsmanager:hsm/{{cluster}}/{context.user or 'app'}")
+            yield _required_text_field(
+                "user", "Crypto user", "The user that is created for applications and key checks.", "app"
+            )
+        help_text = f"Where its generated password is kept: {_SOURCE_KINDS_TEXT}."
+        yield _required_text_field(
+            "password", "Password in", help_text, f"secretsmanager:hsm/{{cluster}}/{context.user or 'app'}"
+        )
     choices = ("in the configuration", _SESSION_ONLY)
-    says = "An interrupted cluster can be resumed only with the same settings."
+    help_text = "An interrupted cluster can be resumed only with the same settings."
     yield Field(
-        name="save", option="", kind=FieldKind.CHOICE, label="Keep this", help=says, choices=choices, default=choices[0]
+        name="save",
+        option="",
+        kind=FieldKind.CHOICE,
+        label="Keep this",
+        help=help_text,
+        choices=choices,
+        default=choices[0],
     )
 
 
-def _text(name: str, label: str, says: str, default: str = "") -> Field:
-    return Field(name=name, option="", kind=FieldKind.TEXT, label=label, help=says, required=True, default=default)
+def _required_text_field(name: str, label: str, help_text: str, default: str = "") -> Field:
+    return Field(name=name, option="", kind=FieldKind.TEXT, label=label, help=help_text, required=True, default=default)
 
 
 def _added_settings(typed: dict[str, str]) -> dict[str, Any]:
@@ -114,8 +133,10 @@ def _added_settings(typed: dict[str, str]) -> dict[str, Any]:
         added["user"] = check_name(typed["user"])
     if "password" in typed:
         kind, _, place = typed["password"].partition(":")
-        if kind not in _PLACES or not place:
-            raise UsageError("Password in", "it names a place, and is not the password", f"write {_PLACES_TEXT}")
+        if kind not in _SOURCE_KINDS or not place:
+            raise UsageError(
+                "Password in", "it names a place, and is not the password", f"write {_SOURCE_KINDS_TEXT}"
+            )
         added["password"] = typed_value(parse_key("password"), typed["password"])
     if "host" in typed:
         added["clients"] = [client_entry(typed["host"], typed["source"], sudo=bool(typed["sudo"]))]

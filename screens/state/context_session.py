@@ -1,7 +1,14 @@
-"""Read data from one context and region, on threads, and apply changes there.
+"""`ContextSession` reads the data of one context and region for all screens, and applies changes there.
 
-Results are published to the screens. Old data stays until new data arrives. This runs on the event loop and touches no
-widget.
+It lists the clusters, reads their status, runs sync checks (comparisons of keys across HSMs) and checks of client
+hosts, and decides when each is due again. Each result goes into a new `FleetState` snapshot, which is published to the
+screens; old data stays until new data arrives. The methods run on the event loop, hand blocking calls to threads, and
+touch no widget.
+
+The *epoch* is a counter that rises whenever a change makes earlier reads outdated, so that a read that began in an
+earlier epoch is repeated or dropped. `Facts` are the inputs from which the rules of `hsmctl status` derive a cluster's
+problems; `Memory` is what earlier checks have stored about it. `conveniences.free_reads` is true in the lab (emulated
+AWS), where requests cost nothing and more is read automatically.
 """
 
 from __future__ import annotations
@@ -52,25 +59,27 @@ if TYPE_CHECKING:
     from hsmctl.state.rules.observation import Memory
 
 SLOW_SECONDS = 1.5
-"""From how many seconds AWS counts as slow."""
+"""The response time in seconds from which AWS counts as slow."""
 _CLUSTERS_PER_PAGE = 25
 _ELSEWHERE_SECONDS = 120.0
-"""How long an operation of another process is shown as running without a new look at the journal."""
+"""Seconds for which another process's operation is shown as running without reading the journal again."""
 LAB_PACE = 5
+"""The factor by which the intervals between automatic reads are shorter in the lab."""
 STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
 _LIVE_EVERY = 90.0
-"""The same while the UI has the focus. With the wait for the next refresh, that makes less than two minutes."""
+"""Replaces `STATUS_EVERY` while the terminal has the focus. Together with the wait for the next refresh, the status is
+then less than two minutes old."""
 _METRICS_EVERY = 60.0
-"""The same while a new HSM has no metrics."""
+"""Replaces `STATUS_EVERY` while a new HSM has no metrics yet."""
 _SECONDS_PER_CLUSTER = 9.0
-"""Networks and backups cost requests for each cluster, so they are read at most once in this time for each."""
+"""Seconds per cluster between two reads of networks and backups, which cost requests for each cluster."""
 _REST_FACTOR = 10
-"""A check that is repeated unasked rests this many times as long as it took."""
+"""An automatic check is repeated no sooner than this many times its duration after it began."""
 _RECENT = timedelta(seconds=5)
 """Age up to which a check uses the clusters as they were last read."""
 _OLD_STATUS = timedelta(minutes=10)
-"""Age from which the status supports no tick, as when the refresh is paused."""
+"""The age from which the status is too old to show anything as healthy, as when the refresh is paused."""
 CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
 
@@ -83,7 +92,7 @@ class ShownToken(NamedTuple):
 
     @property
     def entry(self) -> TokenEntry:
-        """Return its settings."""
+        """The token's settings."""
         return next(entry for entry in self.session.connection.context.tokens if entry.name == self.name)
 
     @property
@@ -93,14 +102,14 @@ class ShownToken(NamedTuple):
 
     @property
     def cluster(self) -> Cluster | None:
-        """Return the cluster that it belongs to, if AWS has listed that."""
+        """The cluster that the token belongs to, if it has one and AWS has listed it."""
         if self.entry.cluster:
             return self.session.fleet.cluster(self.entry.cluster)
         return None
 
 
 class ContextSession:
-    """The data, connection and arming of one context and region."""
+    """The connection, the latest data (`fleet`) and the permission for changes of one context and region."""
 
     def __init__(self, connection: Connection, publish: Callable[[FleetState], None]) -> None:
         self.connection = connection
@@ -168,7 +177,10 @@ class ContextSession:
         return tuple(ShownToken(self, entry.name) for entry in self.connection.context.tokens)
 
     async def look(self) -> None:
-        """Read the clusters from AWS and the holds from this machine."""
+        """Read the clusters from AWS and the stored holds, and detect changes made outside the UI.
+
+        The read is repeated if the epoch rises meanwhile. Nothing happens if such a read is already running.
+        """
         if not self.uses_aws:
             self._set_fleet(self.fleet._replace(clusters=(), read_at=self.connection.clock.now()))
             return
@@ -186,7 +198,7 @@ class ContextSession:
             self._set_fleet(self.fleet._replace(reading=False))
 
     def invalidate(self) -> None:
-        """Have everything read again, including what is being read now."""
+        """Mark all data as outdated, including reads that are still running, so that it is read again."""
         self.epoch += 1
         self.changes += 1
         if self.fleet.clusters:
@@ -199,25 +211,30 @@ class ContextSession:
         return timedelta(seconds=seconds)
 
     async def _notice_changes(self) -> None:
+        """Compare cheap indicators with those of the last refresh, and outdate or reload what has changed."""
         from hsmctl.screens.state.outside_changes import read_circumstances
 
         with suppress(HsmctlError):  # then everything is still read again at its interval
             circumstances = await call(
                 partial(read_circumstances, self.connection, self.fleet.clusters or (), lab=self.lab)
             )
-            before = self._circumstances or circumstances
+            previous = self._circumstances or circumstances
             self._circumstances = circumstances
-            if circumstances.states != before.states:
+            if circumstances.states != previous.states:
                 self.invalidate()
-            elif circumstances.invalidate(before):  # a check of the hosts may be what has stored new tests
+            elif circumstances.invalidate(previous):  # a check of the hosts may be what has stored new tests
                 self.epoch += 1
             for cluster in self.fleet.clusters or ():
-                if circumstances.looks.get(cluster.cluster_id) != before.looks.get(cluster.cluster_id):
-                    await self._take_stored(cluster, is_foreign=not self.fleet.check(cluster).running)
+                if circumstances.looks.get(cluster.cluster_id) != previous.looks.get(cluster.cluster_id):
+                    await self._load_stored(cluster, is_foreign=not self.fleet.check(cluster).running)
                     self._set_fleet(self.fleet)
 
     async def refresh_status(self, *, afresh: bool = False) -> None:
-        """Read the status from all other sources, but only when it is due: CloudWatch requests cost money."""
+        """Read the status (metrics, networks, backups) if it is due; CloudWatch requests cost money.
+
+        Args:
+            afresh: Whether to read it even if it is not due.
+        """
         if afresh or self.has_news:
             self._read_in.pop("status", None)
         self.has_news = False
@@ -258,18 +275,27 @@ class ContextSession:
         return self.interval(STATUS_EVERY)
 
     def share(self, cluster: Cluster, epoch: int, **facts: Outcome[object]) -> None:
-        """Show in every view the `Facts` that one began to read in this epoch, unless a change has outdated them."""
+        """Publish facts that one view has read, so that all views show them.
+
+        Args:
+            epoch: The epoch in which the read began. The facts are dropped if it has risen since.
+            facts: New values for fields of `Facts`.
+        """
         if epoch == self.epoch:
             self._facts.add(cluster, facts)
             self._set_fleet(self.fleet)
 
     async def read_stored(self, cluster: Cluster) -> None:
-        """Show in every view what a look has just stored about the cluster."""
-        await self._take_stored(cluster)
+        """Reload what checks have stored about the cluster, and publish it to all views."""
+        await self._load_stored(cluster)
         self._set_fleet(self.fleet)
 
-    async def _take_stored(self, cluster: Cluster, *, is_foreign: bool = False) -> Outcome[Memory] | None:
-        """Read what is stored about a cluster. `is_foreign` means that another process may have stored it."""
+    async def _load_stored(self, cluster: Cluster, *, is_foreign: bool = False) -> Outcome[Memory] | None:
+        """Load what checks have stored about a cluster into its facts, without publishing; None on an error.
+
+        Args:
+            is_foreign: Whether another process may have stored it.
+        """
         from hsmctl.status.rules.own_check import has_other_problems
 
         try:
@@ -287,7 +313,7 @@ class ContextSession:
         return memory
 
     async def read_unfinished(self) -> None:
-        """Read the interrupted operations and what drills left."""
+        """Read the interrupted operations, and the resources that restore tests have left behind."""
         from hsmctl.status.rules.unfinished import work_problems
 
         if self._reading_unfinished:
@@ -309,6 +335,7 @@ class ContextSession:
             self._reading_unfinished = False
 
     async def _note_runs_elsewhere(self) -> None:
+        """Record the operations that other processes are running in this account and region."""
         from hsmctl.screens.state.running_change import of_journal
 
         fleet = self.fleet
@@ -332,8 +359,9 @@ class ContextSession:
             return *own_runs, *self._runs_elsewhere
         return own_runs
 
-    def _is_outdated(self, what: str) -> bool:
-        return self._read_in.get(what) != self.epoch
+    def _is_outdated(self, read_name: str) -> bool:
+        """Return whether the last read of `read_name` (`status` or a cluster id) began in an earlier epoch."""
+        return self._read_in.get(read_name) != self.epoch
 
     def _cluster_ids(self) -> set[str]:
         return {cluster.cluster_id for cluster in self.fleet.clusters or ()}
@@ -341,17 +369,17 @@ class ContextSession:
     async def _read_clusters(self) -> None:
         try:
             previous_seconds = self._last_answer_seconds
-            account, region, clusters, self._last_answer_seconds = await call(self._describe)
+            account, region, clusters, self._last_answer_seconds = await call(self._read_account_and_clusters)
             slow_twice = min(previous_seconds, self._last_answer_seconds) >= SLOW_SECONDS
             slow_seconds = self._last_answer_seconds if slow_twice else 0.0
             if self.fleet.error and not isinstance(self.fleet.error, Unreachable):
-                self._recover()
+                self._reread_after_sign_in()
             fleet = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
             self._set_fleet(fleet._replace(read_at=self.connection.clock.now(), slow_seconds=slow_seconds))
         except HsmctlError as error:
             self._set_fleet(self.fleet._replace(error=error))
 
-    def _recover(self) -> None:
+    def _reread_after_sign_in(self) -> None:
         """Have everything read again, because AWS accepts the credentials again."""
         self.invalidate()
         self._checks_to_repeat = {
@@ -378,18 +406,22 @@ class ContextSession:
             self._set_fleet(self.fleet._replace(holds_error=error))
 
     def by_coverage(self, cluster: Cluster) -> bool:
-        """Return whether the cluster is checked by what it reports, as a real one is one replica to its clients.
+        """Return whether the cluster is checked by its own reports, not by reading each HSM separately.
 
-        As in `sync check`, so is the lab. Several tokens of a context are compared as well.
+        A real cluster looks like a single token to its clients, so the check relies on CloudWatch and on cloudhsm-cli's
+        cluster coverage. As in `sync check`, that holds for the lab too. Several tokens of a context are compared in
+        addition.
         """
         from hsmctl.sync.check_sources import has_evidence
 
         return has_evidence(self.connection.context, cluster.cluster_id)
 
     async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
-        """Check the cluster with these options, or as before; results are published as they arrive.
+        """Run a sync check of the cluster, and publish its results as they arrive.
 
-        New options wait for a check that is running. Keys are used only once, when the options ask for it.
+        Without `options`, the previous options apply, and nothing happens if a check is already running. With
+        `options`, this waits for the running check. The option `deep`, which uses the keys, is not kept for later
+        checks.
         """
         if options is None and self.fleet.check(cluster).running:
             return
@@ -414,15 +446,16 @@ class ContextSession:
         self._repeat_at[cluster.cluster_id] = began + rest
 
     def due_unasked(self, shown: Cluster | None) -> list[Cluster]:
-        """Return the clusters for which `check_everything` is due without a key; never after a failed login.
+        """Return the clusters for which `check_everything` should now run without the user's request.
 
-        Those are the clusters that have had one, and the one that is `shown`. The lab's are checked anyway.
+        These are the clusters whose earlier run is due again, and the cluster on the screen (`shown`) for its first
+        run. A cluster with a failed login is never returned, nor are the lab's, which are checked anyway.
         """
         if not self.has_focus or self.conveniences.free_reads:
             return []
         now = self.connection.clock.now()
         changing_ids = {run.plan.cluster_id for run in (*self.running, *self.fleet.unread_runs)}
-        due_ids = {cluster_id for cluster_id, at in self._repeat_at.items() if at <= now} - changing_ids
+        due_ids = {cluster_id for cluster_id, due_at in self._repeat_at.items() if due_at <= now} - changing_ids
         if shown and not changing_ids and self._may_get_first_check(shown):
             due_ids.add(shown.cluster_id)
         clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in due_ids]
@@ -436,7 +469,7 @@ class ContextSession:
         return may_check_unasked(self.connection, cluster)
 
     def would_ask_password(self, cluster: Cluster) -> bool:
-        """Return whether a check of the cluster would open the window for a password, which is kept once it works."""
+        """Return whether a check of the cluster would prompt for a password. One that has worked is kept."""
         check = self.fleet.check(cluster)
         was_entered = cluster.cluster_id in self._repeat_at and not check.needs_operator
         return not was_entered and needs_typed_password(self.connection, cluster)
@@ -460,8 +493,12 @@ class ContextSession:
             await self.share_hosts(cluster, changes, await call(partial(check_hosts, self.connection, cluster)))
 
     async def share_hosts(self, cluster: Cluster, changes: int, outcomes: HostChecks) -> None:
-        """Show in every view what a check of client hosts has found, if `changes` is still as at its start."""
-        await self._take_stored(cluster)
+        """Publish the results of a check of client hosts to all views.
+
+        Args:
+            changes: The value of `self.changes` when the check began. The results are dropped if it has risen since.
+        """
+        await self._load_stored(cluster)
         self._hosts_checked_ids.add(cluster.cluster_id)
         if changes == self.changes:
             self._facts.add_hosts(cluster, outcomes)
@@ -480,18 +517,16 @@ class ContextSession:
         self._set_check(cluster, check)
         try:
             is_recent = self.fleet.read_at and self.connection.clock.now() - self.fleet.read_at < _RECENT
-            if (
-                self.fleet.unread_runs or not is_recent
-            ):  # compared with the HSMs from before, a host would seem outdated
+            if self.fleet.unread_runs or not is_recent:  # with an old list of HSMs, a client host would seem outdated
                 await self._read_clusters()
                 cluster = self.fleet.cluster(cluster.cluster_id) or cluster
             async for latest in run_check(self.connection, cluster, check, options or check.options or CheckOptions()):
                 check = latest
                 if check.coverage or check.through_host:
-                    check = replace(check, memory=await self._take_stored(cluster))
+                    check = replace(check, memory=await self._load_stored(cluster))
                 self._set_check(cluster, check)
             if check.judgement and not check.through_host:  # a check of the evidence may have followed the comparison
-                check = replace(check, memory=await self._take_stored(cluster))
+                check = replace(check, memory=await self._load_stored(cluster))
             if check.not_read:
                 self._complete_hint(check.not_read, cluster.cluster_id)
             check = replace(check, error=None)
@@ -547,6 +582,12 @@ class ContextSession:
         )
 
     async def _run(self, plan: Plan, events: Callable[[], Iterator[Event]], done: int = 0) -> RunningChange:
+        """Run an operation on a thread, publish its progress in `fleet.runs`, and return its final state.
+
+        Args:
+            events: Starts the operation and yields its events.
+            done: The number of steps that were finished before, if the operation is resumed.
+        """
         from hsmctl.screens.state.running_change import RunningChange, with_error, with_event
 
         from hsmctl.change.rules.event import StepDone
@@ -577,7 +618,7 @@ class ContextSession:
         return run
 
     def _complete_hint(self, error: HsmctlError, cluster_id: str | None) -> None:
-        """Give the commands in the next step of an error this context, and this cluster where they lack one."""
+        """Add this context, and this cluster where none is named, to the commands that an error suggests."""
         error.hint = for_shell(error.hint, self.connection.context, cluster_id)
 
     def due_checks(self) -> tuple[Cluster, ...]:
@@ -595,17 +636,22 @@ class ContextSession:
         self.share(cluster, epoch, backups=Ok(backups))
         return backups
 
-    def _describe(self) -> tuple[str, str, tuple[Cluster, ...], float]:
+    def _read_account_and_clusters(self) -> tuple[str, str, tuple[Cluster, ...], float]:
         """Read account, region and clusters, with the seconds that a page of clusters took.
 
         The account comes first: clusters of a wrong account must not be shown.
         """
         account = self.connection.account
         clock = self.connection.clock
-        number = account.caller().account
+        account_id = account.caller().account
         began = clock.monotonic()
         clusters = account.clusters()
-        return number, account.region, clusters, (clock.monotonic() - began) / (1 + len(clusters) // _CLUSTERS_PER_PAGE)
+        return (
+            account_id,
+            account.region,
+            clusters,
+            (clock.monotonic() - began) / (1 + len(clusters) // _CLUSTERS_PER_PAGE),
+        )
 
     def _is_due(self, cluster: Cluster) -> bool:
         check = self.fleet.check(cluster)
@@ -624,7 +670,7 @@ class ContextSession:
         return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
 
     def notice_age(self) -> None:
-        """Take the ticks away once the status has become old."""
+        """Publish the data again if the status has become too old to show anything as healthy."""
         if self._old_statuses(self.fleet) != self.fleet.old_statuses:
             self._set_fleet(self.fleet)
 
@@ -636,6 +682,7 @@ class ContextSession:
         return frozenset()
 
     def _set_fleet(self, fleet: FleetState) -> None:
+        """Derive the clusters' problems anew from the known facts, then store and publish the snapshot."""
         runs = (*fleet.unread_runs, *self._runs_elsewhere)
         running_ids = frozenset(run.operation_id for run in runs if run.operation_id and not run.error)
         if running_ids:

@@ -1,4 +1,8 @@
-"""A cluster's events as the screens show them: with this machine's sync checks and new keys, in plain words."""
+"""Reads and words a cluster's events for the Events screen and the lists of recent events.
+
+It takes the timeline from CloudTrail, the HSM audit log and hsmctl's journal, and adds what only hsmctl has recorded:
+past sync checks and the labels of generated keys. Entries that belong to one action are merged into one event.
+"""
 
 from __future__ import annotations
 
@@ -28,20 +32,23 @@ SOURCES = {
     EventSource.AUDIT: "audit log",
     EventSource.JOURNAL: "hsmctl",
 }
+"""The name that the screens show for each source of events."""
 _CHECK = "sync check"
 
 
 def read_events(connection: Connection, cluster_id: str, since: datetime, until: datetime, seconds: float) -> Timeline:
-    """Read the events of a period, one for each action, on a thread.
+    """Read the events of a period, one for each action. This blocks, so call it on a thread.
 
-    Raises:
-        HsmctlError: the cluster cannot be read.
+    Raises HsmctlError if the cluster cannot be read.
+
+    Args:
+        seconds: The time limit for reading from AWS.
     """
     timeline = connection.use(Timelines).collect(cluster_id, since, until, seconds)
     try:
-        local_events = [*_checks(connection.history.checks(cluster_id, since), cluster_id)]
+        local_events = [*_check_events(connection.history.checks(cluster_id, since), cluster_id)]
         records = list(connection.journal.records(since))
-        local_events += _new_keys(records, cluster_id)
+        local_events += _key_generation_events(records, cluster_id)
     except HsmctlError as error:
         return replace(
             timeline, looked=(*timeline.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error))
@@ -52,7 +59,7 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
 
 
 def event_title(event: TimelineEvent) -> str:
-    """Say what happened. An event that failed is never told as done."""
+    """Return the capitalized text of an event. A failed event is never worded as done."""
     return capital(event.title or event.says)
 
 
@@ -67,9 +74,9 @@ def event_mark(event: TimelineEvent) -> Mark | None:
     return None
 
 
-def _checks(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEvent]:
+def _check_events(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEvent]:
     """Yield one event for each series of checks with the same result, at the time of the first."""
-    events = (_of_check(check, cluster_id) for check in sorted(checks, key=lambda check: check.at))
+    events = (_check_event(check, cluster_id) for check in sorted(checks, key=lambda check: check.at))
     for _, same_result in groupby(events, key=lambda event: event.says):
         first, *later = same_result
         if later:
@@ -79,7 +86,7 @@ def _checks(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEv
             yield first
 
 
-def _of_check(check: PastCheck, cluster_id: str) -> TimelineEvent:
+def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
     differs = check.exit == ExitCode.NO
     if check.passed:
         outcome = "passed"
@@ -99,13 +106,13 @@ def _of_check(check: PastCheck, cluster_id: str) -> TimelineEvent:
     )
 
 
-def _new_keys(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
+def _key_generation_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
     """Yield the keys generated from this machine; the audit log has no labels."""
-    of_this_cluster = False
+    is_for_cluster = False
     for record in records:
         if record.get("kind") == "key-generate":
-            of_this_cluster = record.get("cluster_id") == cluster_id
-        elif record.get("kind") == KEY_GENERATED and of_this_cluster and record.get("at"):
+            is_for_cluster = record.get("cluster_id") == cluster_id
+        elif record.get("kind") == KEY_GENERATED and is_for_cluster and record.get("at"):
             yield TimelineEvent(
                 at=datetime.fromisoformat(str(record["at"])),
                 source=EventSource.JOURNAL,

@@ -1,4 +1,8 @@
-"""Look at files for a field that is being typed, without letting a network folder that hangs stop the UI."""
+"""Looks up files while a path is being typed, without letting a hung network folder freeze the UI.
+
+Completion and form fields call `FILES.ask` on the event loop. It runs the lookup on a thread and waits only half a
+second for it.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ T = TypeVar("T")
 
 
 class FileLookups:
-    """Waits briefly for each answer. A folder that did not answer is not asked again until it has."""
+    """Runs file lookups with a time limit, and skips a folder for as long as a lookup in it hangs."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -20,9 +24,11 @@ class FileLookups:
         self._unanswered: dict[str, Future[Any]] = {}
 
     def ask(self, name: str, look: Callable[[str], T], unknown: T) -> T:
-        """Return what `look` finds out about the file with this name; `unknown` if its folder does not answer."""
+        """Return `look(name)` for the path `name`, or `unknown` if its folder does not answer in time."""
         folder = _folder(name)
-        self._unanswered = {hung: answer for hung, answer in self._unanswered.items() if not answer.done()}
+        self._unanswered = {
+            hung_folder: answer for hung_folder, answer in self._unanswered.items() if not answer.done()
+        }
         if folder.startswith(tuple(self._unanswered)):
             return unknown
         answer = self._pool.submit(lambda: look(name))

@@ -1,4 +1,9 @@
-"""Everything the UI knows at one moment, with its age. A value that is replaced as a whole."""
+"""`FleetState`, the immutable snapshot of all that the UI knows about the clusters of a context and region.
+
+`ContextSession` replaces the snapshot whenever a result arrives and publishes it; the screens draw from it.
+`SessionGroup` merges several into one. The *status* is what `hsmctl status` reports, a *check* is a sync check of the
+keys on all HSMs, and a *hold* is a stored mark that forbids deleting from a cluster.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +24,11 @@ if TYPE_CHECKING:
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.sync.rules.repair_list import FinishedRepair
 
-_NONE: Mapping[str, Any] = MappingProxyType({})
+_EMPTY_MAPPING: Mapping[str, Any] = MappingProxyType({})
 
 
 class KnownProblems(NamedTuple):
-    """What signs are derived from."""
+    """The problems from which status symbols are derived, and whether they are still current."""
 
     problems: Sequence[Problem] = ()
     """Worst first."""
@@ -39,31 +44,33 @@ class FleetState(NamedTuple):
     clusters: tuple[Cluster, ...] | None = None
     """None until AWS has answered."""
     read_at: datetime | None = None
+    """When the clusters were last listed."""
     reading: bool = False
+    """Whether the clusters are being listed now."""
     error: HsmctlError | None = None
     """Why the last request to AWS failed."""
     slow_seconds: float = 0.0
     """How long AWS took to answer, if it was slow twice in a row."""
-    checks: Mapping[str, SyncCheck] = _NONE
-    """By cluster id."""
+    checks: Mapping[str, SyncCheck] = _EMPTY_MAPPING
+    """The last or running sync check, by cluster id."""
     step_checks: frozenset[str] = frozenset()
     """The ids of the clusters whose check, as a step of a repair, is running or waits for another check."""
     token_check: SyncCheck | None = None
     """The comparison of the context's tokens with each other, once one has begun."""
-    holds: Mapping[str, Hold] = _NONE
+    holds: Mapping[str, Hold] = _EMPTY_MAPPING
     """By cluster id: clusters from which nothing may be deleted."""
     holds_error: HsmctlError | None = None
     """Why holds could not be read. Until they are, deleting is not considered safe."""
-    problems: Mapping[str, tuple[Problem, ...]] = _NONE
+    problems: Mapping[str, tuple[Problem, ...]] = _EMPTY_MAPPING
     """By cluster id: what the rules of `hsmctl status` find in all that is known so far, worst first."""
-    finished_repairs: Mapping[str, FinishedRepair] = _NONE
+    finished_repairs: Mapping[str, FinishedRepair] = _EMPTY_MAPPING
     """By cluster id: the repair that has ended while the UI was open, until the operator has seen that."""
-    statuses: Mapping[str, ClusterStatus] = _NONE
+    statuses: Mapping[str, ClusterStatus] = _EMPTY_MAPPING
     """By cluster id: the whole status, once its sources have answered."""
     status_read_at: datetime | None = None
-    """When these findings were read."""
+    """When the last read of the status began."""
     status_error: HsmctlError | None = None
-    """Why they could not be read the last time."""
+    """Why the last read of the status failed."""
     old_statuses: frozenset[str] = frozenset()
     """The ids of the clusters whose status is too old for anything to count as healthy, or cannot be read again."""
     unread: tuple[Problem, ...] = ()
@@ -71,9 +78,9 @@ class FleetState(NamedTuple):
     awaited: int = 0
     """Number of contexts and regions that have not answered yet, if several are shown together."""
     unfinished: tuple[Problem, ...] = ()
-    """Interrupted operations and what drills left, on a cluster or not."""
+    """Interrupted operations and the leftovers of restore tests, whether or not they have a cluster."""
     runs: tuple[RunningChange, ...] = ()
-    """Changes started here, oldest first."""
+    """The changes that were started in this UI, oldest first."""
     opened_at: datetime | None = None
     """When the UI first read the clusters."""
 
@@ -84,7 +91,10 @@ class FleetState(NamedTuple):
 
     @property
     def unread_because(self) -> HsmctlError | None:
-        """Say why the region or its status could not be read. Unread holds are a problem of each known cluster."""
+        """The error that kept the region or its status from being read, if any.
+
+        An error in reading holds counts only without clusters; otherwise it is shown as a problem of each cluster.
+        """
         if error := self.error or self.status_error:
             return error
         return None if self.clusters else self.holds_error
@@ -105,7 +115,7 @@ class FleetState(NamedTuple):
 
     @property
     def unread_runs(self) -> list[RunningChange]:
-        """Return the changes from here that are running, or that ended after the clusters were read."""
+        """The changes whose effect `clusters` may not show yet: those that run, or ended after the listing."""
         return [run for run in self.runs if run.ended is None or (self.read_at and run.ended > self.read_at)]
 
     def known_problems(self, cluster: Cluster | None) -> KnownProblems:
@@ -146,7 +156,10 @@ class FleetState(NamedTuple):
 
     @property
     def oldest_pass(self) -> datetime | None:
-        """Return the oldest recorded check of the clusters that were not checked here; None unless all passed."""
+        """The time of the oldest stored passed check among the clusters not checked in this UI.
+
+        None if one of them has no passed check, or if there is no such cluster.
+        """
         times = [self.passed_at(cluster) for cluster in self.clusters or () if not self.is_checked(cluster)]
         if None in times:
             return None

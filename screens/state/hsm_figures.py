@@ -1,4 +1,8 @@
-"""What is known about each HSM of a cluster, in the few words and numbers of a tile or a row."""
+"""Computes the few words and numbers that a tile or table row shows for each HSM of a cluster.
+
+The input is the UI's snapshot, a `FleetState`. The numbers of keys and users are CloudWatch's, taken from the status or
+from the last sync check, whichever is newer; the sessions come from the status.
+"""
 
 from __future__ import annotations
 
@@ -24,54 +28,55 @@ class HsmFigures(NamedTuple):
     hsm_id: str
     mark: Mark
     state: str
-    """Its problem in a few words, or else its state at AWS."""
+    """The HSM's problem in a few words, or else its state at AWS."""
     keys: int | None
     users: int | None
     sessions: int | None
     behind: bool
+    """Whether the HSM has a problem and fewer keys than another HSM of the cluster."""
 
     @property
     def is_troubled(self) -> bool:
-        """Return whether something is or may be wrong with it."""
+        """Whether something is or may be wrong with the HSM."""
         return rank(self.mark) < rank(Mark.PENDING)
 
 
 def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
-    """Return the HSMs of each zone, also of zones without one."""
+    """Return the figures of the HSMs by AZ, those with problems first. An AZ without HSMs has an empty list."""
     status = fleet.statuses.get(cluster.cluster_id)
     report = fleet.check(cluster).coverage
     facts = status.facts if status else None
-    at = fleet.check(cluster).at
-    if facts and isinstance(facts.coverage, Ok) and not (report and at and at > facts.at):
+    checked_at = fleet.check(cluster).at
+    if facts and isinstance(facts.coverage, Ok) and not (report and checked_at and checked_at > facts.at):
         report = facts.coverage.value
     counts = report.evidence.counts if report else {}
-    keys = counts.get(KEY_METRIC, {})
+    key_counts = counts.get(KEY_METRIC, {})
     free_user_slots = counts.get(USER_METRIC, {})
     sessions = facts.sessions.value if facts and isinstance(facts.sessions, Ok) else {}
     marks = hsm_marks(cluster, fleet)
     problems = problems_of(cluster, fleet)
 
     def figures(hsm: Hsm) -> HsmFigures:
-        name = hsm.hsm_id
-        own_problems = problems_of_hsm(cluster, name, fleet)
-        if name in keys and own_problems:
-            behind = max(keys.values()) - keys[name]
+        hsm_id = hsm.hsm_id
+        own_problems = problems_of_hsm(cluster, hsm_id, fleet)
+        if hsm_id in key_counts and own_problems:
+            keys_behind = max(key_counts.values()) - key_counts[hsm_id]
         else:
-            behind = 0
+            keys_behind = 0
         state = hsm.state.replace("_in_progress", "…").replace("_", " ")
-        mark = marks[name]
-        blocked_paths = [problem for problem in problems if name in problem.path.cut_off_hsms]
+        mark = marks[hsm_id]
+        blocked_paths = [problem for problem in problems if hsm_id in problem.path.cut_off_hsms]
         if hsm.state is HsmState.ACTIVE and own_problems:
-            state = _problem_state(own_problems[0], behind)
+            state = _problem_state(own_problems[0], keys_behind)
         elif hsm.state is HsmState.ACTIVE and blocked_paths:
             state = _blocked_state(blocked_paths)
         elif hsm.state is HsmState.ACTIVE and mark in (Mark.UNREADABLE, Mark.UNPROVEN):
             state = "unknown"
         users = None
-        if name in free_user_slots:
-            users = limits(cluster.hsm_type).users - free_user_slots[name]
-        session_count = int(sessions[name][-1].value) if sessions.get(name) else None
-        return HsmFigures(name, mark, state, keys.get(name), users, session_count, behind > 0)
+        if hsm_id in free_user_slots:
+            users = limits(cluster.hsm_type).users - free_user_slots[hsm_id]
+        session_count = int(sessions[hsm_id][-1].value) if sessions.get(hsm_id) else None
+        return HsmFigures(hsm_id, mark, state, key_counts.get(hsm_id), users, session_count, keys_behind > 0)
 
     zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
     hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not hsm.is_troubled, hsm.hsm_id))

@@ -1,4 +1,8 @@
-"""What was measured of HSMs over time: CloudWatch's metrics, and the checks made on this machine."""
+"""Reads the time series for the plots of HSMs.
+
+Five come from CloudWatch: keys, users, sessions, health and temperature. The sixth comes from the stored sync checks,
+with 1 for a failed check and 0 for a passed one.
+"""
 
 from __future__ import annotations
 
@@ -29,19 +33,19 @@ _METRICS = {
     "temperature": "HsmTemperature",
 }
 _CHECKS = "sync check"
-"""Checks that read this HSM."""
+"""The name of the series if the checks have read single HSMs."""
 _CLUSTER_CHECKS = "cluster sync"
-"""Checks that judge only the whole cluster."""
+"""The name of the series if the last check judged only the cluster as a whole."""
 
 
 class HsmSeries(NamedTuple):
-    """The values of one measure, oldest first; of the same minute, the highest last."""
+    """The samples of one metric, oldest first; among those of the same time, the highest is last."""
 
     name: str
     samples: Sequence[Sample]
     error: HsmctlError | None = None
     absent: str = ""
-    """What it means if there are no values."""
+    """The text to show if there are no samples."""
 
     @property
     def alarm(self) -> bool:
@@ -50,7 +54,7 @@ class HsmSeries(NamedTuple):
 
 
 class HsmHistory(NamedTuple):
-    """All measures in one period."""
+    """All series of one period."""
 
     since: datetime
     until: datetime
@@ -58,10 +62,10 @@ class HsmHistory(NamedTuple):
 
 
 def read_history(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime) -> HsmHistory:
-    """Read all measures at once, on a thread; one that fails hides no other."""
+    """Read all series in parallel; one that fails carries its error. This blocks, so call it on a thread."""
     names = (*_METRICS, _CHECKS)
     clock = connection.clock
-    read = partial(_read, connection, cluster, hsm_ids, since)
+    read = partial(_read_series, connection, cluster, hsm_ids, since)
     series = {}
     for name, outcome in each(names, read, clock=clock):
         if isinstance(outcome, Failed):
@@ -71,15 +75,17 @@ def read_history(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str
     return HsmHistory(since, clock.now(), tuple(series[name] for name in names))
 
 
-def _read(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime, name: str) -> HsmSeries:
+def _read_series(
+    connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], since: datetime, name: str
+) -> HsmSeries:
     if name == _CHECKS:
         checks = connection.history.checks(cluster.cluster_id, since)
         if checks and not checks[-1].replicas:
             name = _CLUSTER_CHECKS
-        return HsmSeries(name, tuple(_failures(checks, hsm_ids)), absent="no check in this period")
+        return HsmSeries(name, tuple(_failure_samples(checks, hsm_ids)), absent="no check in this period")
     span = connection.clock.now() - since
     samples_by_hsm = connection.use(AwsMetrics).samples(cluster.cluster_id, hsm_ids, _METRICS[name], span)
-    samples = [sample for of_hsm in samples_by_hsm.values() for sample in of_hsm]
+    samples = [sample for hsm_samples in samples_by_hsm.values() for sample in hsm_samples]
     if name == "users":  # CloudWatch counts the users that can still be created
         samples = [Sample(sample.at, limits(cluster.hsm_type).users - sample.value) for sample in samples]
     samples.sort(key=lambda sample: (sample.at, sample.value))
@@ -88,7 +94,7 @@ def _read(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str], sinc
     return HsmSeries(name, samples, absent=absent)
 
 
-def _failures(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Iterator[Sample]:
+def _failure_samples(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Iterator[Sample]:
     """Yield 1 for each failed check, else 0. Where HSMs cannot be asked one by one, the cluster's result counts."""
     for check in checks:
         own_replicas = [replica for replica in check.replicas if replica.name in hsm_ids]

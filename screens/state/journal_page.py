@@ -1,4 +1,8 @@
-"""The part of the journal that the screens list: all of a short one, and the last days of a long one."""
+"""Reads the part of the journal that the Journal and Operations screens list.
+
+The journal records every change that hsmctl makes. A short one is read whole; of a long one only the last days are
+read, and its summary supplies the older operations that still matter.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +13,10 @@ from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.change.rules.summary import Record, Summary
 from hsmctl.change.storage import Journal
 
-_SHORT = 5000
-"""The records of a journal that is listed whole."""
+_MAX_RECORDS_READ_WHOLE = 5000
+"""A journal with up to this many records is read whole."""
 _DAYS = 30
-"""Only days with records count."""
+"""The number of days that are read of a longer journal. Only days with records count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +45,6 @@ def read_page(journal: Journal, last_page: JournalPage | None) -> JournalPage:
     if last_page and last_page.summary == summary:
         return last_page
     since = None
-    if summary.record_count > _SHORT:
+    if summary.record_count > _MAX_RECORDS_READ_WHOLE:
         since = datetime.fromisoformat(summary.days[-_DAYS:][0])
     return JournalPage(summary, tuple(journal.records(since)))

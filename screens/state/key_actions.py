@@ -1,4 +1,8 @@
-"""Which commands fit a key. An attribute that its token does not report rules nothing out."""
+"""Decides which commands of the Keys screen apply to the selected key, and says why the others do not.
+
+The decision uses the key's class and its PKCS#11 attributes. An attribute that the token does not report rules nothing
+out. A row stands for one object or for a key pair, whose objects are its `halves`.
+"""
 
 from __future__ import annotations
 
@@ -21,17 +25,18 @@ _NEEDED_KINDS = {
     **dict.fromkeys(("disable", "enable"), ((*_PRIVATE, "secret", "public"), "a key")),
     "export_certificate": ((*_PRIVATE, "certificate"), "a private key or a certificate"),
 }
+"""By command: the kinds of row that it accepts, and the same in words."""
 
 
 def why_unfit_for(row: KeyRow, command: str) -> str:
-    """Return why the command of this name does not fit the key; empty if it does."""
+    """Return why the command of this name does not apply to the key, or an empty string if it does."""
     key = row.key
     kinds, kinds_in_words = _NEEDED_KINDS.get(command, ((row.kind,), ""))
     if row.kind not in kinds:
         return f"needs {kinds_in_words}"
     if (command, row.kind) == ("sign", "secret"):
         return "a secret key computes a MAC instead"
-    if command in NEEDED_USES and not _may(row, NEEDED_USES[command]):
+    if command in NEEDED_USES and not _may_allow_use(row, NEEDED_USES[command]):
         return f"{key.identity} cannot {NEEDED_USES[command]}"
     is_wrapped = command == "wrap" or (command, row.kind) == ("export", "secret")
     if is_wrapped and "extractable" not in key.attributes | key.unknown:
@@ -43,8 +48,9 @@ def why_unfit_for(row: KeyRow, command: str) -> str:
     return ""
 
 
-def _may(row: KeyRow, use: str) -> bool:
-    if use in row.uses or (use, row.kind) == ("verify", "private"):  # its public values may do
+def _may_allow_use(row: KeyRow, use: str) -> bool:
+    """Return whether the key allows this use, or might because its token does not report that attribute."""
+    if use in row.uses or (use, row.kind) == ("verify", "private"):  # its public values may be enough
         return True
     keys = (half for half in row.halves if half.identity.object_class in POSSIBLE_USES)
     return any(use in key.unknown and use in possible_uses(key.key_type, key.identity.object_class) for key in keys)

@@ -1,6 +1,11 @@
-"""A row for each key or key pair: its lint findings, and what a sync check showed of it.
+"""Builds the rows of the Keys screen: one for each key or key pair, with its lint findings and sync state.
 
-The time grows with the number of keys, so all of this runs on a thread.
+`list_keys` lists the objects over PKCS#11, and `read_reports` asks cloudhsm-cli for owners, sharing and *coverage*,
+which tells whether all HSMs have a key. `key_rows` joins both with the last sync check and the known problems. That
+check either compared *replicas* (HSMs or tokens read one by one, with a `Cell` as the result for each key on each) or
+has only the cluster's own reports, called *evidence*.
+
+The work grows with the number of keys, so all of it runs on a thread.
 """
 
 from __future__ import annotations
@@ -68,6 +73,7 @@ _LINT_WORDS = {
     "KY-09": "shared too widely",
     "KY-10": "left over",
 }
+"""A few words for the status column, by the id of the lint rule."""
 _DIFFERENCES = {
     Cell.MISSING: ("not on every {}", "Missing on"),
     Cell.DIFFERENT: ("different value", "Different key value on"),
@@ -75,19 +81,23 @@ _DIFFERENCES = {
     Cell.CHANGING: ("changing", "May differ on"),
     Cell.HEALING: ("being copied", "Still being copied to"),
 }
+"""For each kind of difference: the text of the status column, and the start of the full sentence."""
 _USES = ("sign", "verify", "encrypt", "decrypt", "wrap", "unwrap", "derive")
 _IMPLIED = {"verify": "sign", "decrypt": "encrypt", "unwrap": "wrap"}
-"""Uses that a list leaves out beside their counterpart."""
+"""The uses that the usage column omits if the key also has their counterpart."""
 _CLASSES = {ObjectClass.SECRET: "secret", ObjectClass.PRIVATE: "private", ObjectClass.PUBLIC: "public"}
 
 
 class KeySync(NamedTuple):
-    """What is known about a key on the HSMs."""
+    """Whether a key is the same on all HSMs, as a status symbol and texts."""
 
     mark: Mark
     brief: str
+    """A few words for the table."""
     says: str
+    """A sentence for the details."""
     source: str = ""
+    """How this is known."""
 
     @property
     def differs(self) -> bool:
@@ -111,10 +121,11 @@ _CLI = "Reported by cloudhsm-cli"
 _MISSING = KeySync(Mark.BAD, "not on every HSM", "Missing on at least one HSM", _CLI)
 _COPYING = KeySync(Mark.PENDING, "being copied", "It is new, and AWS is copying it to the other HSMs", _CLI)
 _NEW_OR_MISSING = KeySync(Mark.UNREADABLE, "not on every HSM", "Not on every HSM, perhaps because it is new")
-_NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
+_NON_KEY_CLASSES = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
 _NO_PROBLEMS = KnownProblems()
 NOT_COMPARED = KeySync(NO_FINDING, "no findings", "")
-"""A token outside a cluster need not have the keys of any other, so its keys lack nothing until they are compared."""
+"""The state of a key on a token outside any cluster, until the tokens are compared. Such a token need not hold the keys
+of any other, so this is no warning."""
 
 
 class CliListing(NamedTuple):
@@ -122,25 +133,25 @@ class CliListing(NamedTuple):
 
     listing: ClusterKeyListing
     connected: int
-    """To how many HSMs its host was connected."""
+    """The number of HSMs that cloudhsm-cli was connected to."""
     at: datetime | None = None
     """When the listing began."""
 
 
 class KeyRow(NamedTuple):
-    """A key pair, or any other object."""
+    """One row of the Keys screen: a key pair, or any single object."""
 
     group: KeyGroup
     mark: Mark
     status: str
     sync: KeySync
     violations: Sequence[Violation]
-    """The most severe first."""
+    """The key's lint findings, critical and high ones first."""
     reports: Sequence[ReportedKey | None]
-    """What cloudhsm-cli reports of each half."""
+    """cloudhsm-cli's report for each object in `halves`; None where it has none."""
     age: KeyAge | None = None
     is_foreign: bool = False
-    """Whether only other crypto users than the token's own can see it."""
+    """Whether the key is visible only to crypto users other than the one that the token logs in as."""
     accepted: Sequence[WaivedKeys] = ()
     """The findings that a waiver accepts."""
 
@@ -157,7 +168,7 @@ class KeyRow(NamedTuple):
 
     @property
     def halves(self) -> tuple[Key, ...]:
-        """Return all objects of the row."""
+        """All objects of the row: the main key, then its public keys."""
         return self.group.key, *self.group.public
 
     @property
@@ -170,7 +181,7 @@ class KeyRow(NamedTuple):
 
     @property
     def uses(self) -> list[str]:
-        """Return what its halves may be used for."""
+        """The operations, such as `sign`, that any object of the row allows."""
         return [use for use in _USES if any(use in half.attributes for half in self.halves)]
 
     @property
@@ -201,7 +212,7 @@ class KeyRows(NamedTuple):
     left_out: int = 0
     """The certificates and data objects, if the check cannot see them."""
     scope: KeyScope | None = None
-    """Whose keys they are; None for a token that is no cluster."""
+    """Which crypto users' keys were listed; None for a token outside a cluster."""
 
 
 def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Listing:
@@ -211,7 +222,7 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
         HsmctlError: no token answered.
     """
     replicas = connection.key_replicas(cluster)
-    troubled = check.judgement.reasons if check.judgement else ()
+    names_with_problems = check.judgement.reasons if check.judgement else ()
     candidates = [replica for replica in replicas if replica.cluster_id == cluster.cluster_id]
     candidates = candidates or [replica for replica in replicas if not replica.cluster_id]
     if not candidates:
@@ -219,7 +230,7 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
             "the keys cannot be read", "the cluster has no ACTIVE HSM", Command("hsm list", cluster=SAME_CLUSTER)
         )
     return connection.use(Keys).list_or_ask_cli(
-        sorted(candidates, key=lambda replica: replica.name in troubled), seconds=seconds_left()
+        sorted(candidates, key=lambda replica: replica.name in names_with_problems), seconds=seconds_left()
     )
 
 
@@ -271,7 +282,14 @@ def key_rows(
     cli: CliListing | None,
     known: KnownProblems = _NO_PROBLEMS,
 ) -> KeyRows:
-    """Join the listing with the last check and with cloudhsm-cli's reports. Keys that only other HSMs have count."""
+    """Build the sorted rows from a listing, the last sync check and cloudhsm-cli's reports.
+
+    Keys that the listed HSM lacks but other HSMs have get a row too.
+
+    Args:
+        cluster: The cluster of the listing; None if a token is shown by itself.
+        cli: cloudhsm-cli's reports; None if there are none yet.
+    """
     all_keys = with_reported_keys(listing, cli.listing) if cli else visible_keys(listing)
     keys = all_keys.inventory.keys
     user = all_keys.inventory.user.lower()
@@ -279,7 +297,7 @@ def key_rows(
     hsm_ids: list[str] = []
     unchecked = NOT_COMPARED
     if cluster:
-        keys = (*keys, *_elsewhere(all_keys, check))
+        keys = (*keys, *_keys_only_on_other_hsms(all_keys, check))
         hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
     if cluster or listing.replica.cluster_id:
         unchecked = _UNCHECKED
@@ -291,7 +309,7 @@ def key_rows(
     lint = _lint(connection, cluster, all_keys, origins, reports)
     violations = defaultdict(list)
     for violation in lint.findings:
-        violations[_distinct(violation.key)].append(violation)
+        violations[_key_discriminator(violation.key)].append(violation)
     waived_by_name = defaultdict(list)
     for waived in lint.waived:
         for name in set(waived.names):
@@ -300,28 +318,28 @@ def key_rows(
     checked_reports: Reports = {}
     if evidence:
         checked_reports = reports_of(evidence.keys or ())
-    compared: dict[Identity, ComparedKey] = {}
+    comparison_by_identity: dict[Identity, ComparedKey] = {}
     replica_names: list[str] = []
     if check.complete and check.report:
-        compared = {row.identity: row for row in check.report.rows}
+        comparison_by_identity = {row.identity: row for row in check.report.rows}
         replica_names = [reading.replica.name for reading in check.report.readings]
     compared_hsms = set(replica_names) <= set(hsm_ids)
     noun = "HSM" if compared_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
     known = known._replace(problems=list(filter(tab_subject("key"), known.problems)))
-    named = {
+    problem_by_reference = {
         name: problem for problem in known.problems if problem.sync_finding for name in problem.sync_finding.references
     }
     is_listing_newer = bool(cli and cli.at and check.at and cli.at > check.at)
     was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
 
     def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
-        """Return a key's sync state. It keeps its tick only while no newer listing or open problem contradicts it."""
+        """Return a key's sync state. A pass stands only if no newer listing or open problem contradicts it."""
         sync = checked_sync(key, report)
         if sync.mark.tone is not Tone.GOOD:
             return sync
-        if report and is_listing_newer and (difference := _of_report(report, _MISSING)):
+        if report and is_listing_newer and (difference := _reported_difference(report, _MISSING)):
             return difference
         subject = key_subject(str(key.identity), [report.reference] if report else [])
         mark = sign_of(subject, known, sync.mark)
@@ -333,34 +351,35 @@ def key_rows(
         return KeySync(mark, "outdated", "The status is not current", sync.source)
 
     def checked_sync(key: Key, report: ReportedKey | None) -> KeySync:
-        if row := compared.get(key.identity):
+        """Return the state from the best source: the comparison, the check's evidence, or else `report`."""
+        if row := comparison_by_identity.get(key.identity):
             if row.cells not in sync_by_cells:
-                sync_by_cells[row.cells] = _of_comparison(row, replica_names, noun)
+                sync_by_cells[row.cells] = _sync_from_comparison(row, replica_names, noun)
             # Tokens that agree say nothing about the HSMs behind them.
             if compared_hsms or unchecked is NOT_COMPARED or sync_by_cells[row.cells].differs:
                 return sync_by_cells[row.cells]
-        if key.identity.object_class in _NO_KEYS and (evidence or check.through_host):
+        if key.identity.object_class in _NON_KEY_CLASSES and (evidence or check.through_host):
             return _NOT_LISTED
         checked_report = only_match(key, checked_reports)
         if evidence and checked_report and not evidence.is_new(checked_report):
-            return _of_report(checked_report, _MISSING) or _of_coverage(checked_report, evidence)
+            return _reported_difference(checked_report, _MISSING) or _sync_from_coverage(checked_report, evidence)
         if report is None:
             return unchecked
-        cause = named[report.reference].cause if report.reference in named else None
+        cause = problem_by_reference[report.reference].cause if report.reference in problem_by_reference else None
         if cause is Cause.MISSING:
-            partial = _MISSING
+            if_missing = _MISSING
         elif cause is Cause.COPYING or was_just_listed:
-            partial = _COPYING
+            if_missing = _COPYING
         else:
-            partial = _NEW_OR_MISSING
-        if difference := _of_report(report, partial):
+            if_missing = _NEW_OR_MISSING
+        if difference := _reported_difference(report, if_missing):
             return difference
         if cli and cluster and report.coverage == FULL and cli.connected == len(cluster.active_hsms) == len(hsm_ids):
-            return _everywhere(cli.connected, _CLI)
+            return _present_everywhere(cli.connected, _CLI)
         return unchecked
 
     def report_of(key: Key) -> ReportedKey | None:
-        """Find a key's report. A key newer than the reports must not get that of another user's namesake."""
+        """Find a key's report. A key newer than the reports must not get that of another user's key of that name."""
         report = only_match(key, reports or checked_reports)
         if report and report.owner and not key.owner and not report.is_visible_to(user):
             return None
@@ -370,17 +389,17 @@ def key_rows(
         halves = group.key, *group.public
         half_reports = [report_of(half) for half in halves]
         sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
-        broken = [violation for half in halves for violation in violations.get(_distinct(half), ())]
-        broken.sort(key=lambda violation: violation.rule.severity not in (Severity.CRITICAL, Severity.HIGH))
+        key_violations = [violation for half in halves for violation in violations.get(_key_discriminator(half), ())]
+        key_violations.sort(key=lambda violation: violation.rule.severity not in (Severity.CRITICAL, Severity.HIGH))
         age = ages.get(group.key)
         is_foreign = user not in users_of(group.key, reports or {}, user)
         accepted = waived_by_name.get(key_name(group.key), ())
-        row = KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports, age, is_foreign, accepted)
-        if broken and not sync.differs:
-            return row._replace(mark=Mark.ATTENTION, status=_lint_words(broken[0]))
+        row = KeyRow(group, sync.mark, sync.brief, sync, key_violations, half_reports, age, is_foreign, accepted)
+        if key_violations and not sync.differs:
+            return row._replace(mark=Mark.ATTENTION, status=_lint_words(key_violations[0]))
         return row
 
-    rows = sorted(map(row_of, group_pairs(keys)), key=_order)
+    rows = sorted(map(row_of, group_pairs(keys)), key=_row_sort_key)
     marks = Counter(row.mark for row in rows)
     kinds = Counter(row.kind for row in rows)
     left_out = sum(row.sync is _NOT_LISTED for row in rows)
@@ -393,10 +412,13 @@ def rows_so_far(keys: Sequence[Key]) -> KeyRows:
         KeyRow(group, _UNCHECKED.mark, _UNCHECKED.brief, _UNCHECKED, (), [None] * (1 + len(group.public)))
         for group in group_pairs(keys)
     ]
-    return KeyRows(sorted(rows, key=_order), Counter(row.mark for row in rows), Counter(row.kind for row in rows))
+    return KeyRows(
+        sorted(rows, key=_row_sort_key), Counter(row.mark for row in rows), Counter(row.kind for row in rows)
+    )
 
 
-def _order(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:
+def _row_sort_key(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:
+    """Return the sort key of a row: differing keys first, then worse marks, then by label."""
     object_class, key_id, label = row.key.identity
     return not row.sync.differs, min(rank(row.mark), rank(Mark.INFERRED)), label, object_class, key_id
 
@@ -409,8 +431,8 @@ def _lint_words(violation: Violation) -> str:
     return "no label"
 
 
-def _distinct(key: Key) -> Hashable:
-    """Return what tells a key from the others; lint may add attributes to it."""
+def _key_discriminator(key: Key) -> Hashable:
+    """Return a value that tells this key from others. It omits the attributes, since lint may add some."""
     return key.identity, key.material, key.owner
 
 
@@ -418,18 +440,19 @@ def _lint(
     connection: Connection,
     cluster: Cluster | None,
     all_keys: AllKeys,
-    births: KeyOrigins | Doubt,
+    origins: KeyOrigins | Doubt,
     reports: Reports | None,
 ) -> LintResult:
-    records = KeyRecords(now=connection.clock.now(), births=births, user=all_keys.inventory.user.lower())
+    """Run the lint rules on all keys, and apply the context's waivers."""
+    records = KeyRecords(now=connection.clock.now(), births=origins, user=all_keys.inventory.user.lower())
     if reports:
         records = replace(records, reports=reports)
     result = judge(all_keys.inventory.keys, LintOptions(), records)
     return connection.use(KeyLinter).waive(result, all_keys, cluster)
 
 
-def _elsewhere(listing: AllKeys, check: SyncCheck) -> Iterator[Key]:
-    """Yield the keys that the check missed on the listed HSM, and that it still lacks."""
+def _keys_only_on_other_hsms(listing: AllKeys, check: SyncCheck) -> Iterator[Key]:
+    """Yield the keys that the check found missing on the listed HSM, and that the listing still lacks."""
     if check.judgement is None:
         return
     listed_identities = {key.identity for key in listing.inventory.keys}
@@ -440,24 +463,32 @@ def _elsewhere(listing: AllKeys, check: SyncCheck) -> Iterator[Key]:
                 yield from next(filter(None, row.holdings), ())
 
 
-def _of_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> KeySync:
-    def having(cell: Cell) -> str:
+def _sync_from_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> KeySync:
+    """Return a key's sync state from a comparison of the replicas `names`; `noun` is `HSM` or `token`."""
+
+    def replicas_with(cell: Cell) -> str:
         return listed([name for name, replica_cell in zip(names, row.cells, strict=True) if replica_cell is cell], 3)
 
     if row.worst in _DIFFERENCES:
         brief, says = _DIFFERENCES[row.worst]
-        return KeySync(row.worst.mark, brief.format(noun), f"{says} {having(row.worst)}", f"Read from each {noun}")
+        return KeySync(
+            row.worst.mark, brief.format(noun), f"{says} {replicas_with(row.worst)}", f"Read from each {noun}"
+        )
     if unread := row.cells.count(Cell.UNREADABLE):
-        says = f"Could not read {having(Cell.UNREADABLE)}"
+        says = f"Could not read {replicas_with(Cell.UNREADABLE)}"
         return KeySync(Mark.UNREADABLE, f"unknown on {counted(unread, noun)}", says, f"Read from the other {noun}s")
-    how = {Cell.PROVED: "Value verified", Cell.REPORTED: "Fingerprints compared"}.get(row.worst, "Metadata compared")
-    return _everywhere(len(names), how, noun)
+    method = {Cell.PROVED: "Value verified", Cell.REPORTED: "Fingerprints compared"}.get(row.worst, "Metadata compared")
+    return _present_everywhere(len(names), method, noun)
 
 
-def _of_report(report: ReportedKey, partial: KeySync) -> KeySync | None:
-    """Return the difference that cloudhsm-cli reports; `partial` is what it means that an HSM lacks the key."""
+def _reported_difference(report: ReportedKey, if_missing: KeySync) -> KeySync | None:
+    """Return the difference between HSMs that cloudhsm-cli reports for a key, or None.
+
+    Args:
+        if_missing: The state to return if some HSM lacks the key.
+    """
     if report.coverage not in (FULL, SESSION, UNKNOWN):
-        return partial
+        return if_missing
     names = list(report.differing)
     if any(coverage not in (FULL, UNKNOWN) for coverage in report.shared.values()):
         names.append("sharing")
@@ -468,16 +499,17 @@ def _of_report(report: ReportedKey, partial: KeySync) -> KeySync | None:
     return None
 
 
-def _of_coverage(report: ReportedKey, evidence: ClusterEvidence) -> KeySync:
+def _sync_from_coverage(report: ReportedKey, evidence: ClusterEvidence) -> KeySync:
+    """Return the state of a key without a reported difference. It passes only if every HSM was seen."""
     if report.coverage != FULL:
         return KeySync(Mark.UNREADABLE, "sync unknown", f"Its coverage is {report.coverage}", _CLI)
     if evidence.sees_every_hsm:
-        return _everywhere(len(evidence.active), _CLI)
+        return _present_everywhere(len(evidence.active), _CLI)
     says = f"On the HSMs that {evidence.host} is connected to, which may not be all"
     return KeySync(Mark.UNREADABLE, "unknown on some HSMs", says, _CLI)
 
 
-def _everywhere(count: int, source: str, noun: str = "HSM") -> KeySync:
+def _present_everywhere(count: int, source: str, noun: str = "HSM") -> KeySync:
     if count > 1:
         where = f"all {count} {noun}s"
     else:

@@ -1,4 +1,10 @@
-"""Keeps the newest facts about each cluster, and has them judged by the rules of `hsmctl status`."""
+"""Keeps the newest facts about each cluster, and derives its problems with the rules of `hsmctl status`.
+
+`Facts` are the inputs of those rules, such as metrics, backups and network paths. A status read supplies all of them at
+once; between two reads, views and checks supply newer ones. `ContextSession` calls `KnownFacts.judge` before it
+publishes a `FleetState`, so all screens show the same problems. The result is cached for each cluster until an input
+changes.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +38,10 @@ HostChecks = Mapping[str, Outcome[tuple[ClientFinding, ...]]]
 
 
 class _Sources(NamedTuple):
-    """What a status was judged from."""
+    """The inputs from which a cluster's status was derived; the key of the cache."""
 
     values: tuple[Cluster, Outcome[Hold | None], frozenset[str]]
+    """Small inputs, compared by equality: the cluster, its hold, and the ids of running operations."""
     results: tuple[object, ...]
     """Large values that are only ever replaced as a whole, so they are compared by identity."""
 
@@ -55,22 +62,29 @@ class KnownFacts:
         self._judged: dict[str, tuple[_Sources, ClusterStatus]] = {}
 
     def take(self, statuses: Iterable[ClusterStatus], before: Mapping[str, NewerFacts]) -> None:
-        """Take the facts of a new status; they replace what was read before it began."""
+        """Store the facts of a new status read.
+
+        Args:
+            before: A copy of `self.newer` from when the read began. Those facts are dropped; later ones stay.
+        """
         self._read = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
         for cluster_id, facts in self.newer.items():
             earlier = before.get(cluster_id, {})
             self.newer[cluster_id] = {name: fact for name, fact in facts.items() if earlier.get(name) is not fact}
 
     def add(self, cluster: Cluster, facts: NewerFacts) -> None:
-        """Take facts that were just read."""
+        """Store facts that a view or check has just read."""
         self.newer[cluster.cluster_id] = {**self.newer.get(cluster.cluster_id, {}), **facts}
 
     def add_hosts(self, cluster: Cluster, outcomes: HostChecks) -> None:
-        """Take what a check of these client hosts has just found."""
+        """Store the results of a check of client hosts."""
         self._hosts[cluster.cluster_id] = {**self._hosts.get(cluster.cluster_id, {}), **outcomes}
 
     def forget_read_hosts(self, cluster: Cluster) -> None:
-        """Let newer stored problems speak for the hosts. That a host did not answer is not stored, so it stays."""
+        """Drop the results of the hosts that answered, so that newer stored problems apply instead.
+
+        Failures to reach a host are kept, because they are not stored anywhere else.
+        """
         outcomes = self._hosts.get(cluster.cluster_id, {})
         self._hosts[cluster.cluster_id] = {
             host: outcome for host, outcome in outcomes.items() if isinstance(outcome, Failed)
@@ -90,10 +104,12 @@ class KnownFacts:
         """Return the fleet with the status of each cluster. `running_ids` are operations that are not interrupted."""
         for cluster in fleet.clusters or ():
             facts = self._read.get(cluster.cluster_id)
-            if facts and _serves(cluster) and not _serves(facts.cluster):  # it had no backups or metrics then
+            if (
+                facts and _has_active_service(cluster) and not _has_active_service(facts.cluster)
+            ):  # it had no backups or metrics then
                 del self._read[cluster.cluster_id]
         self._judged = {
-            cluster.cluster_id: self._status(cluster, fleet, context, now, running_ids)
+            cluster.cluster_id: self._cluster_status(cluster, fleet, context, now, running_ids)
             for cluster in fleet.clusters or ()
         }
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
@@ -113,19 +129,23 @@ class KnownFacts:
         )
 
     def _shown_problems(self, status: ClusterStatus, fleet: FleetState, now: datetime) -> tuple[Problem, ...]:
-        """Return the problems, with the steps that were started here as running until their effect has been read."""
+        """Return the cluster's problems, with repair steps that this UI started shown as running.
+
+        A step counts as running until its effect has been read from AWS.
+        """
         cluster_id = status.cluster.cluster_id
         plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
         problems = map(self.repairs.continue_list, status.problems)
         return during_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
-    def _status(
+    def _cluster_status(
         self, cluster: Cluster, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]
     ) -> tuple[_Sources, ClusterStatus]:
+        """Return a cluster's status with its inputs, from the cache if those are unchanged."""
         check = fleet.check(cluster)
         status_facts = self._read.get(cluster.cluster_id)
         newer = self.newer.get(cluster.cluster_id)
-        hold = _hold(cluster, fleet)
+        hold = _hold_outcome(cluster, fleet)
         hosts = self._hosts.get(cluster.cluster_id)
         sources = _Sources(
             (cluster, hold, running_ids),
@@ -157,6 +177,7 @@ def _is_outdated(check: SyncCheck, facts: Facts, problems: Iterable[Problem]) ->
 
 
 def _hsms_of_failed_check(check: SyncCheck) -> set[str]:
+    """Return the ids of the HSMs that a failed check was about; empty if it found no problem."""
     if check.coverage and check.coverage.problems:
         return set(check.coverage.evidence.active)
     if check.judgement and check.noun == "HSM":
@@ -173,11 +194,12 @@ def _was_missed(problem: Problem, check: SyncCheck) -> bool:
     return problem.topic is StatusTopic.KEYS and not (check.judgement and check.judgement.problems)
 
 
-def _serves(cluster: Cluster) -> bool:
+def _has_active_service(cluster: Cluster) -> bool:
     return cluster.state.in_service and bool(cluster.active_hsms)
 
 
-def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:
+def _hold_outcome(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:
+    """Return the cluster's hold, or the error in reading holds. In offline mode a known hold still counts."""
     hold = fleet.holds.get(cluster.cluster_id)
     works_offline = isinstance(fleet.holds_error, HoldsUnread) and fleet.holds_error.offline
     if fleet.holds_error and not (hold and works_offline):
@@ -186,6 +208,7 @@ def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:
 
 
 def _with_own_check(facts: Facts, check: SyncCheck) -> Facts:
+    """Return the facts with the results or the error of the UI's own sync check."""
     if check.error:
         facts = replace(facts, own_check=Failed(check.error))
     if check.coverage and check.at:

@@ -1,4 +1,8 @@
-"""The session of the lab's own context, which asks a stopped lab nothing."""
+"""The `ContextSession` for the lab, hsmctl's local emulation of AWS and HSMs.
+
+The lab can be stopped while the UI is open. This session then sends no requests and publishes the single problem "the
+lab is stopped". It also supplies the passwords of the lab's users.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class LabSession(ContextSession):
-    """Readings that were under way when the lab stopped end as that one problem too."""
+    """Reads the lab's data while it runs. Reads that fail because it has stopped add no errors of their own."""
 
     def __init__(self, connection: Connection, publish: Callable[[FleetState], None]) -> None:
         super().__init__(connection, publish)

@@ -1,6 +1,7 @@
-"""What was known about the clusters when the UI last ran, to be shown with its age until AWS answers.
+"""Caches the clusters' verdicts between runs, so that the UI has something to show before AWS answers.
 
-The file is a cache: one that cannot be read is ignored. It holds names, ids and verdicts, and nothing secret.
+There is one JSON file for each context and region in the state folder, and its content is shown with its age. A file
+that cannot be read is ignored. It holds names, ids and verdicts, and nothing secret.
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ _log = logging.getLogger(__name__)
 
 
 class KnownCluster(NamedTuple):
-    """A cluster as it was."""
+    """The name and verdict of a cluster when the UI last ran."""
 
     name: str
     verdict: str
     lines: Sequence[tuple[Mark, str]]
-    """Its problems, then its HSMs."""
+    """A status symbol and a text for each of its worst problems, then for the HSMs of each AZ."""
 
 
 class LastKnown(NamedTuple):
@@ -36,21 +37,23 @@ class LastKnown(NamedTuple):
     clusters: Sequence[KnownCluster]
 
 
-def _path(connection: Connection) -> Path:
+def _cache_path(connection: Connection) -> Path:
     context = connection.context
-    whose = sha256(repr((context.name, context.profile, context.region, context.account_id)).encode()).hexdigest()
-    return connection.settings.state_folder / f"ui-last-{whose[:16]}.json"
+    context_digest = sha256(
+        repr((context.name, context.profile, context.region, context.account_id)).encode()
+    ).hexdigest()
+    return connection.settings.state_folder / f"ui-last-{context_digest[:16]}.json"
 
 
 def read_last_known(connection: Connection) -> LastKnown | None:
-    """Read the file of this context and region."""
+    """Read the cache of this context and region; return None if it is missing or invalid."""
     try:
-        at, clusters = json.loads(_path(connection).read_bytes())
+        saved_at, clusters = json.loads(_cache_path(connection).read_bytes())
         known_clusters = [
             KnownCluster(str(name), str(verdict), [(Mark[mark], str(text)) for mark, text in lines])
             for name, verdict, lines in clusters
         ]
-        return LastKnown(datetime.fromisoformat(at).astimezone(), known_clusters)
+        return LastKnown(datetime.fromisoformat(saved_at).astimezone(), known_clusters)
     except (OSError, ValueError, TypeError, KeyError, RecursionError):
         return None
 
@@ -62,6 +65,6 @@ def keep_last_known(connection: Connection, last_known: LastKnown) -> None:
         lines = [(mark.name, text) for mark, text in cluster.lines]
         clusters.append((cluster.name, cluster.verdict, lines))
     try:
-        write_private(_path(connection), json.dumps((last_known.at.isoformat(), clusters)).encode())
+        write_private(_cache_path(connection), json.dumps((last_known.at.isoformat(), clusters)).encode())
     except OSError as error:
-        _log.warning("%s: %s", _path(connection), error.strerror)
+        _log.warning("%s: %s", _cache_path(connection), error.strerror)

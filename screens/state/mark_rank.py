@@ -1,4 +1,7 @@
-"""The order of the symbols, from worst to best."""
+"""Orders the status symbols (`Mark`) from worst to best, as the enumeration declares them.
+
+`min(marks, key=rank)` therefore gives the worst of several marks.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Other contexts and regions that the UI can switch to."""
+"""Lists and opens the contexts and regions that the UI can switch to with `:context` and `:region`.
+
+A context is a named set of settings in the configuration file, such as an AWS profile and region. The file is read anew
+each time, so edits apply without a restart.
+"""
 
 from __future__ import annotations
 
@@ -23,20 +27,20 @@ class OtherContexts:
     command: Session
     """The run of `hsmctl ui`; its options and environment apply to every context."""
     ask: Callable[[Prompt], Secret] | None = None
-    """Asks for secrets in the place of the terminal; listing the regions can already need an MFA code."""
+    """Prompts for secrets instead of the terminal. Even listing the regions can need an MFA code."""
 
     def contexts(self) -> Sequence[str]:
-        """Return their names."""
+        """Return the sorted names of the configured contexts, including the lab's if there is a lab."""
         environ = self.command.environ
         has_lab = (folders(environ).lab_home / "context.toml").exists()
-        names = list(self._configured())
+        names = list(self._configured_contexts())
         if has_lab:
             names.append(LAB)
         return sorted(names)
 
     def regions(self) -> Sequence[str]:
         """Return the regions named in the configuration; others can be typed."""
-        contexts = self._configured().values()
+        contexts = self._configured_contexts().values()
         return sorted({context.region for context in contexts if context.region})
 
     def open(self, context: str | None, region: str | None) -> Connection:
@@ -55,8 +59,8 @@ class OtherContexts:
             connection.ask = self.ask
         return connection
 
-    def _configured(self) -> Mapping[str, Context]:
-        """Return the contexts of the file; none while it is invalid, as during an edit. `open` then names the fault."""
+    def _configured_contexts(self) -> Mapping[str, Context]:
+        """Return the contexts of the file, or none while it is invalid; `open` reports that error."""
         try:
             return read(config_path(self.command.environ))
         except HsmctlError:

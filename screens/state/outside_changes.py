@@ -1,4 +1,8 @@
-"""Notice changes that were made outside the UI and that outdate what it shows."""
+"""Detects changes made outside the UI, for example in a shell, that make its data outdated.
+
+At every refresh `ContextSession` reads a few cheap indicators, the `Circumstances`, and compares them with the previous
+ones. If they differ, it repeats the expensive reads early.
+"""
 
 from __future__ import annotations
 
@@ -15,25 +19,29 @@ class Circumstances(NamedTuple):
     """What is cheap to read at every refresh, and decides whether the rest must be read again."""
 
     states: frozenset[tuple[str, str]]
-    """Of clusters and HSMs, with their ids."""
+    """The id and state of each cluster and HSM."""
     refused_logins: frozenset[Hashable]
+    """The logins that hsmctl's failed-login guard has recorded as refused."""
     lab_faults: frozenset[Hashable]
+    """The faults that are injected into the lab; empty outside the lab."""
     probes: frozenset[Hashable]
     """The results of the last connection tests, which a shell may have run."""
     looks: Mapping[str, set[datetime]]
-    """The positions of the stored observations, by cluster id."""
+    """By cluster id: the timestamps that identify its stored observations (results of checks)."""
 
     def invalidate(self, before: Circumstances) -> bool:
-        """Return whether results from before may be wrong now. A new refusal is no reason to try again."""
+        """Return whether results that were read under the circumstances `before` may be wrong now.
+
+        A refused login that was cleared counts as a change. A new refusal does not, as it is no reason to try again.
+        """
         changed = (self.states, self.lab_faults, self.probes) != (before.states, before.lab_faults, before.probes)
         return changed or bool(before.refused_logins - self.refused_logins)
 
 
 def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, lab: bool) -> Circumstances:
-    """Read them, on a thread.
+    """Read the current indicators. This blocks, so call it on a thread.
 
-    Raises:
-        HsmctlError: the refused logins or the lab's faults cannot be read.
+    Raises HsmctlError if the refused logins or the lab's faults cannot be read.
     """
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.rules.past_probe import past_probes
@@ -50,5 +58,5 @@ def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, l
     for cluster in clusters:
         observations = recall_if_readable(connection.history, cluster.cluster_id, now).observations
         probes.update((probe.client, probe.address, probe.verdict) for probe in past_probes(observations))
-        looks[cluster.cluster_id] = {look.position for look in observations}
+        looks[cluster.cluster_id] = {observation.position for observation in observations}
     return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults, frozenset(probes), looks)

@@ -1,4 +1,8 @@
-"""A plan with all that its window offers: passwords to type, fixes to run, and the choice about client hosts."""
+"""The data that the confirmation window of a plan shows and offers.
+
+A *plan* describes a change as steps and safety checks. `frame/plan_change.py` wraps it in a `PlanOffer`, which adds the
+passwords to ask for, the commands that fix failed checks, and a variant that leaves the client hosts alone.
+"""
 
 from __future__ import annotations
 
@@ -33,17 +37,18 @@ class PlanOffer:
     without_clients: Plan | None = None
     """The same change without the update of the client hosts, if `plan` has one."""
     questions: tuple[Question, ...] = ()
+    """The secrets that the user must type before the plan can run."""
     fixes: Mapping[str, PlanFix] = field(default_factory=dict)
-    """By the text of a failed check's fix."""
+    """The UI commands that fix failed checks, by the text of each check's advice."""
     cluster: Cluster | None = None
-    """The cluster whose HSMs it changes, as it was when the plan was made."""
+    """The cluster whose HSMs the plan changes, as it was when the plan was made."""
     cluster_name: str = ""
     """The name of the plan's cluster, unless another cluster has it too."""
     context: Context | None = None
-    """The context that its suggested commands name."""
+    """The context to name in the commands that the plan suggests."""
     verb: str = ""
-    """The command that has made it."""
+    """The shell command that made the plan, such as `hsm add`."""
     options: Sequence[Field] = ()
     """The fields for all options of that command."""
     settings: Sequence[Command] = ()
-    """The `config set` commands in its advice that a form can do."""
+    """The `config set` commands in the plan's advice that the UI can carry out in a form."""

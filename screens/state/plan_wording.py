@@ -1,4 +1,9 @@
-"""A plan's texts as its window shows them: the cluster by its name, and the window's fields in the place of options."""
+"""Rewords the texts of a plan, which are written for the shell, for the UI's confirmation window.
+
+A plan describes a change as steps, safety checks and warnings. Here the cluster's id becomes its name, and advice about
+command-line options becomes advice about the window's fields and keys. A *waiver* is an option that overrides a failed
+check.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,8 @@ from hsmctl.cluster.rules.actions import ClusterAction
 HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
 """By the action of a step: how it changes the number of HSMs."""
 CLIENTS_BOX = "Update the client hosts"
-_WAIVED_TO = {
+"""The label of the check box that makes the plan update the client hosts too."""
+_WAIVER_PHRASES = {
     "--now": "skip the wait",
     "--allow-degraded": "allow a degraded HSM",
     "--allow-last-copy": "risk the last copy",
@@ -31,12 +37,12 @@ _WAIVED_TO = {
     "--allow-unreachable": "allow an unreachable HSM",
     "--switch-client": "switch the host",
 }
-"""For the options whose own words are no English."""
+"""Phrases for the waiver options whose names do not read well after "Reason to"."""
 
 
 def waiver_words(option: str) -> str:
     """Return what a waiver is for, to follow "Reason to"."""
-    return _WAIVED_TO.get(option) or option.removeprefix("--").replace("-", " ")
+    return _WAIVER_PHRASES.get(option) or option.removeprefix("--").replace("-", " ")
 
 
 def failed_check_fixes(plan: Plan) -> list[str]:
@@ -75,12 +81,13 @@ class PlanWording:
     cluster_name: str = ""
     context: Context | None = None
     form_fields: Sequence[Field] = ()
+    """The fields of the form that the user has filled in for this plan."""
     verb: str = ""
     """The command that has made the plan."""
     options: Sequence[Field] = ()
     """The fields for all options of that command, also if its form was skipped."""
     settings: Sequence[Command] = ()
-    """The `config set` commands that the window can do."""
+    """The `config set` commands that the window can carry out."""
 
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps, warnings and cost reworded."""
@@ -115,14 +122,14 @@ class PlanWording:
         )
 
     def named(self, text: str) -> str:
-        """Put the cluster's name in the place of its id; not in commands and paths, which need the id."""
+        """Replace the cluster's id by its name, except in commands and paths, which need the id."""
         if not (self.cluster_id and self.cluster_name):
             return text
         if text.startswith(self.cluster_id):  # a name must not get a capital letter
             text = "cluster " + text
-        return joined("", map(self._named_part, parts_of(text)))
+        return joined("", map(self._part_with_cluster_name, parts_of(text)))
 
-    def _named_part(self, part: str) -> str:
+    def _part_with_cluster_name(self, part: str) -> str:
         if isinstance(part, Advice):
             return part
         words = part.split(" ")

@@ -1,7 +1,7 @@
-"""Preferences saved between sessions: theme, refresh interval, sort orders, hidden columns, and the `:` history.
+"""Loads and saves the UI's preferences: theme, refresh interval, sort orders, hidden columns and `:` history.
 
-If the file is unreadable or from a newer version, the defaults are used. The history contains no secrets, because
-passwords are typed in their own window.
+They are kept as JSON, apart from the configuration. If the file is unreadable or from a newer version, the defaults are
+used. The history contains no secrets, because passwords are typed in their own window.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ LINES = 200
 FASTEST = 2.0
 """The shortest refresh interval, in seconds."""
 SLOWEST = 365 * 86_400.0
-"""The longest; any number can be typed, but not every one is a duration."""
+"""The longest refresh interval in seconds. Without a limit, a typed number could overflow a duration."""
 
 _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Preferences:
-    """The preferences."""
+    """The user's choices in the UI that last from one run to the next."""
 
     theme: str = ""
     every: Mapping[str, float] = field(default_factory=dict)
@@ -43,7 +43,7 @@ class Preferences:
     """The `:` history, oldest first."""
 
     def with_line(self, line: str) -> tuple[str, ...]:
-        """Add a line at the end of the history and remove earlier copies of it."""
+        """Return the history with this line at its end, and without earlier copies of it."""
         return (*(earlier for earlier in self.lines if earlier != line), line)[-LINES:]
 
 
@@ -79,7 +79,7 @@ class PreferencesFile:
         return self._saved
 
     async def follow(self, wanted: Callable[[], Preferences]) -> None:
-        """Write the preferences until the latest ones are saved, one write at a time."""
+        """Write the preferences on a thread, and again while `wanted()` returns newer ones than were saved."""
         self.busy = True
         while self._saved != (latest := wanted()):
             await call(partial(self.keep, latest))
@@ -114,7 +114,7 @@ def _valid_parts(document: Mapping[str, object]) -> Preferences:
     if not isinstance(lines, list):
         lines = []
     every = {}
-    for name, seconds in _table(document, "every"):
+    for name, seconds in _section_items(document, "every"):
         if seconds == 0:  # only by hand
             every[name] = 0.0
         elif isinstance(seconds, int | float):
@@ -122,17 +122,17 @@ def _valid_parts(document: Mapping[str, object]) -> Preferences:
     return Preferences(
         theme=theme,
         every=every,
-        orders={name: value for name, value in _table(document, "orders") if isinstance(value, str)},
+        orders={name: value for name, value in _section_items(document, "orders") if isinstance(value, str)},
         hidden={
             name: tuple(column for column in value if isinstance(column, str))
-            for name, value in _table(document, "hidden")
+            for name, value in _section_items(document, "hidden")
             if isinstance(value, list)
         },
         lines=tuple(line for line in lines if isinstance(line, str)),
     )
 
 
-def _table(document: Mapping[str, object], name: str) -> list[tuple[str, object]]:
+def _section_items(document: Mapping[str, object], name: str) -> list[tuple[str, object]]:
     value = document.get(name)
     if isinstance(value, dict):
         return list(value.items())

@@ -1,4 +1,8 @@
-"""Which screen shows the details of a problem, and which others speak of its subject."""
+"""Maps each problem that `hsmctl status` reports to the screens that it concerns.
+
+`screen_of` names the one screen that has its details. `is_subject_of` also accepts other screens that cover the same
+topic, and so must not look healthy while the problem is open. Screens are named as after `:`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,11 @@ _BY_TOPIC = {
 
 
 def screen_of(problem: Problem) -> str:
-    """Return the name of the screen. That of operations shows only those of the first context."""
+    """Return the name of the screen that shows the problem's details.
+
+    A problem with a `location` is from a further context or region. It goes to the cluster screen, because the
+    Operations screen shows only the first context.
+    """
     if problem.location:
         return "cluster"
     if problem.topic is StatusTopic.HSM and problem.hsms:
@@ -30,7 +38,7 @@ def screen_of(problem: Problem) -> str:
 
 
 def is_subject_of(noun: str, problem: Problem) -> bool:
-    """Return whether a screen speaks of what the problem is about, so that it must show no pass."""
+    """Return whether the screen named `noun` covers the problem's topic, and so must not show a pass."""
     own_screen = screen_of(problem)
     if noun == "key":
         return own_screen == "sync"

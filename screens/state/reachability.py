@@ -1,4 +1,10 @@
-"""Which client reaches which HSM: AWS's configuration, probe results, and both combined."""
+"""The data of the Network screen: which client can reach which HSM.
+
+A *pair* or *path* is one client and one HSM. Its `PairResult` comes from analyzing the AWS configuration (routes,
+security groups, network ACLs). A *probe* is a real connection test from a client host, run now or stored earlier.
+`Reachability` combines both into a status symbol for each path and a verdict for the screen; `read_network.py` creates
+it.
+"""
 
 from __future__ import annotations
 
@@ -34,34 +40,36 @@ class ClientPaths:
     """The paths of one client to all HSMs, for one port and IP version."""
 
     client: str
+    """The client's instance id, interface id or address."""
     name: str
     """The client's name in the configuration."""
     port: int
     family: int
+    """The IP version."""
     pairs: Mapping[str, PairResult]
-    """By HSM, grouped by zone."""
+    """The result of each path by HSM id, with the HSMs of one AZ together."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reachability:
-    """All results so far."""
+    """The analyzed paths from all clients to a cluster's HSMs, with the probe results so far."""
 
     pairs: tuple[PairResult, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
-    """The names of clients in the configuration."""
+    """The configured name of each client, by its id or address."""
     answers: Mapping[tuple[str, str], Answer] = field(default_factory=dict)
     """Probe results by client name and HSM."""
     failed_requests: int = 0
     """Number of AWS requests that failed."""
     links: Mapping[str, Sequence[Link]] = field(default_factory=dict)
-    """The links of each client, by its id or address."""
+    """The peerings, VPNs and other links on each client's paths, by the client's id or address."""
     histories: Histories = field(default_factory=Histories)
     reach: ClientReach | None = None
-    """The same paths as a fact of the status."""
+    """The same paths in the form that the rules of `hsmctl status` take."""
     admissions: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     """A caution and hsmctl's own command for each client that the cluster's security group does not allow."""
     past_tests: Mapping[tuple[str, str], PastProbe] = field(default_factory=dict)
-    """The stored ones, by client name and HSM."""
+    """The stored results of earlier probes, by client name and HSM."""
 
     def client_name(self, pair: PairResult) -> str:
         """Return the configured name of the pair's client."""
@@ -82,21 +90,21 @@ class Reachability:
             ClientPaths(client=client, name=self.names.get(client, client), port=port, family=family, pairs=pairs)
             for (client, port, family), pairs in pairs_by_client.items()
         ]
-        return sorted(client_paths, key=self._worst_first)
+        return sorted(client_paths, key=self._client_sort_key)
 
-    def _worst_first(self, paths: ClientPaths) -> tuple[int, int, str]:
+    def _client_sort_key(self, paths: ClientPaths) -> tuple[int, int, str]:
         return rank(self.mark(self.worst(paths))), -self.problem_count(paths), paths.name
 
     def worst(self, paths: ClientPaths) -> PairResult:
         """Return the path with the worst result."""
         return min(paths.pairs.values(), key=lambda pair: rank(self.mark(pair)))
 
-    def shown_path(self, paths: ClientPaths, chosen: str) -> PairResult:
+    def shown_path(self, paths: ClientPaths, hsm_id: str) -> PairResult:
         """Return the path to the chosen HSM; the worst one if none is chosen."""
-        return paths.pairs.get(chosen) or self.worst(paths)
+        return paths.pairs.get(hsm_id) or self.worst(paths)
 
     def problem_count(self, paths: ClientPaths) -> int:
-        """Count the HSMs that have a problem."""
+        """Count the HSMs to which this client's path is not known to be open."""
         return sum(self.mark(pair) not in (Mark.REPORTED, Mark.PROVED) for pair in paths.pairs.values())
 
     @property
@@ -159,29 +167,29 @@ class Reachability:
         mark = self.mark(worst)
         clients = {paths.name for paths in client_paths}
         if mark not in _WORDS:
-            who = _name_all(list(clients), "clients")
-            which = _name_all(hsms, "HSMs")
+            client_words = _name_or_all(list(clients), "clients")
+            hsm_words = _name_or_all(hsms, "HSMs")
             if mark is Mark.PROVED:
-                return mark, "reached", f"The test from {who} reached {which}"
-            return mark, "allowed", f"The AWS configuration lets {who} reach {which}"
+                return mark, "reached", f"The test from {client_words} reached {hsm_words}"
+            return mark, "allowed", f"The AWS configuration lets {client_words} reach {hsm_words}"
         affected = {hsm for hsm, pair in client_paths[0].pairs.items() if self.mark(pair) is mark}
         zone = zones.get(worst.hsm)
         if len(affected) == 1:
-            which = worst.hsm
+            hsm_words = worst.hsm
         elif len(affected) == len(hsms):
             if mark is Mark.BAD:
-                which = f"any of the {len(affected)} HSMs"
+                hsm_words = f"any of the {len(affected)} HSMs"
             else:
-                which = f"the {len(affected)} HSMs"
+                hsm_words = f"the {len(affected)} HSMs"
         elif affected == {hsm for hsm in hsms if zones.get(hsm) == zone}:
-            which = f"the {len(affected)} HSMs in {zone}"
+            hsm_words = f"the {len(affected)} HSMs in {zone}"
         else:
-            which = f"{len(affected)} of {len(hsms)} HSMs"
-        others = {paths.name for paths in client_paths if self.problem_count(paths)} - {client_paths[0].name}
-        more = ""
-        if others:
-            more = f" (and {counted(len(others), 'more client')} with problems)"
-        return mark, _WORDS[mark], _SENTENCES[mark].format(client_paths[0].name, which) + more
+            hsm_words = f"{len(affected)} of {len(hsms)} HSMs"
+        other_clients = {paths.name for paths in client_paths if self.problem_count(paths)} - {client_paths[0].name}
+        others_note = ""
+        if other_clients:
+            others_note = f" (and {counted(len(other_clients), 'more client')} with problems)"
+        return mark, _WORDS[mark], _SENTENCES[mark].format(client_paths[0].name, hsm_words) + others_note
 
     def summary(self, now: datetime) -> str:
         """Count the open paths, the tests and the failed requests."""
@@ -206,11 +214,12 @@ class Reachability:
 
 
 def lacks_admission(pair: PairResult) -> bool:
-    """Return whether it is the cluster's security group that blocks a path."""
+    """Return whether a path is blocked because the cluster's security group does not allow the client."""
     return pair.primary is not None and pair.primary.code == FindingCode.SG_INGRESS_NO_MATCH
 
 
-def _name_all(names: Sequence[str], plural: str) -> str:
+def _name_or_all(names: Sequence[str], plural: str) -> str:
+    """Return the only name, or a phrase such as `both HSMs` or `all 3 HSMs`."""
     if len(names) == 1:
         return names[0]
     if len(names) == 2:

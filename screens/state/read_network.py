@@ -1,4 +1,8 @@
-"""Read from AWS which clients reach a cluster's HSMs."""
+"""Reads the network configuration from AWS, and works out which clients can reach a cluster's HSMs.
+
+This is the analysis of `hsmctl net explain`; no connection is tested. The result is a `Reachability` for the Network
+screen, and is shared with the session so that the cluster's status reflects it too.
+"""
 
 from __future__ import annotations
 
@@ -25,23 +29,25 @@ from hsmctl.status.client_reach import families_of, reach_by_paths
 
 
 async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
-    """Evaluate the paths from the context's clients and from `more`. Every view then shows the former.
+    """Analyze the paths from the context's clients, and publish that result to all views.
 
-    Raises:
-        HsmctlError: a client is invalid, or AWS did not answer.
+    Raises HsmctlError if a client is invalid or AWS did not answer.
+
+    Args:
+        more: Further clients that the user has typed. Their paths are returned but not published.
     """
     epoch = session.epoch
-    paths = await call(partial(_read, session.connection, without_absent_hsms(cluster), more))
+    paths = await call(partial(_analyze_paths, session.connection, without_absent_hsms(cluster), more))
     if paths.reach:
         session.share(cluster, epoch, reach=Ok(paths.reach))
     return paths
 
 
-def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reachability:
-    expected = connection.use(ExpectedClients)
-    entries = expected.entries(cluster)
+def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequence[str]) -> Reachability:
+    expected_clients = connection.use(ExpectedClients)
+    entries = expected_clients.entries(cluster)
     names = {entry.source: entry.name for entry in entries if entry.source}
-    clients = tuple(map(checked_client, dict.fromkeys((*names, *more))))
+    clients = tuple(map(checked_client, dict.fromkeys((*names, *extra_clients))))
     if not clients or not cluster.hsms:
         return Reachability()
     families = families_of(clients)
@@ -49,8 +55,10 @@ def _read(connection: Connection, cluster: Cluster, more: Sequence[str]) -> Reac
     inquiry = replace(load(collected.document), families=families, asked=None)
     pairs = explain(inquiry).pairs
     links = client_links(inquiry, pairs)
-    refused = {pair.client for pair in pairs if lacks_admission(pair)}
-    admissions = {client: expected.admission(cluster, names[client]) for client in refused & names.keys()}
+    unadmitted_clients = {pair.client for pair in pairs if lacks_admission(pair)}
+    admissions = {
+        client: expected_clients.admission(cluster, names[client]) for client in unadmitted_clients & names.keys()
+    }
     if connection.context.read_only:  # no plan can be applied, but the AWS command can be copied
         admissions = {client: (caution, "") for client, (caution, _) in admissions.items()}
     return Reachability(

@@ -1,7 +1,9 @@
-"""Run a sync check and show its results as they arrive.
+"""Runs a sync check on a thread, and yields its state each time more results have arrived.
 
-Imported when the first cluster is checked. A difference that one reading shows for the first time counts as changing
-until the check has asked again; known differences stay until a reading shows otherwise.
+The check compares the keys of *replicas* (HSMs or tokens, each of which gives a `Reading`), or else judges a cluster by
+its own reports, the *evidence*. In partial results, a new difference counts as "changing" until the check has read the
+replica again; a difference from the previous check stays until a reading refutes it. `ContextSession` imports this
+module only for the first check.
 """
 
 from __future__ import annotations
@@ -46,7 +48,11 @@ _LONGEST_PAUSE = 2.0
 async def run_check(
     connection: Connection, cluster: Cluster | None, before: SyncCheck, options: CheckOptions
 ) -> AsyncIterator[SyncCheck]:
-    """Check a cluster, or the tokens of the context; yield the check each time more results have arrived."""
+    """Check a cluster, or without one the context's tokens, and yield each new state of the check.
+
+    Args:
+        before: The previous check. Its readings stand in for the replicas that have not answered yet.
+    """
     latest_readings: dict[Replica, Reading] = {}
     known_differences: frozenset[Difference] = frozenset()
     if before.report:
@@ -59,34 +65,33 @@ async def run_check(
 
     check = before
     async for batch in stream_calls(run):
-        for news in batch:
-            if isinstance(news, tuple):
-                names = frozenset(replica.name for replica in news)
+        for update in batch:
+            if isinstance(update, tuple):
+                names = frozenset(replica.name for replica in update)
                 check = replace(
-                    check, replicas=news, waiting_for=names, coverage=None, not_read=None, through_host=False
+                    check, replicas=update, waiting_for=names, coverage=None, not_read=None, through_host=False
                 )
                 yield check
-            elif isinstance(news, Reading):
-                latest_readings[news.replica] = news
-                check = replace(check, waiting_for=check.waiting_for - {news.replica.name})
+            elif isinstance(update, Reading):
+                latest_readings[update.replica] = update
+                check = replace(check, waiting_for=check.waiting_for - {update.replica.name})
             else:
-                check = await call(partial(_concluded, connection, check, news))
+                check = await call(partial(_with_result, connection, check, update))
                 yield check
         if isinstance(batch[-1], Reading):
             began = monotonic()
             readings = [latest_readings[replica] for replica in check.replicas if replica in latest_readings]
-            check = replace(check, judgement=await call(partial(_so_far, readings, known_differences)))
+            check = replace(check, judgement=await call(partial(_summarize_partial, readings, known_differences)))
             yield check
             await asyncio.sleep(min(_LONGEST_PAUSE, _PAUSE_FACTOR * (monotonic() - began)))
 
 
-def _concluded(connection: Connection, check: SyncCheck, result: Report | SyncResult) -> SyncCheck:
-    """The check with a result and the earlier checks, on a thread.
+def _with_result(connection: Connection, check: SyncCheck, result: Report | SyncResult) -> SyncCheck:
+    """Return the check with a finished result and the history of earlier checks. Runs on a thread.
 
     The evidence of a cluster is shown instead of a comparison of its tokens if it has the worse result.
 
-    Raises:
-        HsmctlError: that evidence could not be read.
+    Raises HsmctlError if that evidence could not be read.
     """
     now = connection.clock.now()
     if isinstance(result, Report):
@@ -100,9 +105,9 @@ def _concluded(connection: Connection, check: SyncCheck, result: Report | SyncRe
     if result.each_hsm_of:
         replicas = tuple(reading.replica for reading in result.report.readings)
         check = replace(check, replicas=replicas, coverage=None, not_read=None, through_host=True)
-        return _concluded(connection, check, result.report)
+        return _with_result(connection, check, result.report)
     if result.clusters and result.exit_code is not result.report.exit_code:
-        return _concluded(connection, check, result.clusters[0])
+        return _with_result(connection, check, result.clusters[0])
     return check
 
 
@@ -115,7 +120,7 @@ def past_checks(connection: Connection, scope_name: str) -> tuple[PastCheck, ...
         return ()
 
 
-def _so_far(readings: Sequence[Reading], known_differences: frozenset[Difference]) -> CheckSummary:
+def _summarize_partial(readings: Sequence[Reading], known_differences: frozenset[Difference]) -> CheckSummary:
     """Summarize partial results. Only differences that the check before also had are reported as differences."""
     report = compare(readings)
     names = [reading.replica.name for reading in readings]

@@ -1,6 +1,7 @@
-"""Changes started here, updated with the events of the operation service.
+"""`RunningChange`, the progress of an operation (a plan that is being applied) as the screens show it.
 
-They continue when their screen is closed. What ends with hsmctl itself can be continued with `operation resume`.
+`ContextSession` folds each event of the operation into a new value with `with_event`. An operation continues when its
+screen is closed. One that is cut off because hsmctl exits can be continued with `hsmctl operation resume`.
 """
 
 from __future__ import annotations
@@ -36,17 +37,19 @@ class RunningChange:
     step_began: datetime | None = None
     """When the current step began, or the safety checks before it, which can wait for minutes."""
     done: int = 0
+    """The number of finished steps."""
     took: Mapping[int, timedelta] = field(default_factory=dict)
     """The time of each step that was finished in this run, by its number."""
     results: Mapping[str, str] = field(default_factory=dict)
     """What these steps returned, such as new ids."""
     messages: tuple[tuple[datetime, str], ...] = ()
+    """The progress messages with their times, oldest first."""
     approval_request: Command | None = None
-    """The command by which approvers sign for the current step, once that has asked them to."""
+    """The `quorum sign` command that approvers must run, while the current step waits for them."""
     ended: datetime | None = None
     error: HsmctlError | None = None
     risk: str = ""
-    """A danger that it has left behind; its result begins with this sentence."""
+    """A sentence about a danger that the operation has left behind; it is shown before the result."""
 
     @property
     def title(self) -> str:

@@ -1,4 +1,8 @@
-"""Change the context in the configuration file, and go on with the result."""
+"""Changes settings of the current context from within the UI, and applies them to the open connection.
+
+`save_settings` also writes them to the configuration file. `use_until_quit` keeps them in memory only, for a context
+that the file does not have.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +20,19 @@ _UNSAVED = "unsaved"
 
 
 def is_saved(context: Context, path: Path) -> bool:
-    """Return whether the file has this context. It never has the lab, which is written anew at every start.
+    """Return whether the configuration file has this context. It never has the lab's, which is generated.
 
-    Raises:
-        HsmctlError: the file cannot be read.
+    Raises HsmctlError if the file cannot be read.
     """
     return context.name in read(path)
 
 
 def save_settings(connection: Connection, path: Path, change: Callable[[ConfigFile], None]) -> None:
-    """Change the file, and use the settings that this has changed. The others, which options may replace, stay.
+    """Apply `change` to the configuration file, and make the connection use the changed values.
 
-    Raises:
-        HsmctlError: a value is invalid, or the file cannot be written.
+    Other values are not reloaded, since command-line options may have overridden them.
+
+    Raises HsmctlError if a value is invalid or the file cannot be written.
     """
     name = connection.context.name
     with editing(path) as file:
@@ -39,10 +43,12 @@ def save_settings(connection: Connection, path: Path, change: Callable[[ConfigFi
 
 
 def use_until_quit(connection: Connection, path: Path, change: Callable[[ConfigFile, str], None]) -> None:
-    """Use settings without saving them. `change` makes them in an empty context of a file, whose name it is given.
+    """Make the connection use new settings without saving them.
 
-    Raises:
-        HsmctlError: a value is invalid.
+    Raises HsmctlError if a value is invalid.
+
+    Args:
+        change: Sets the values. It is given a file in memory and the name of an empty context in it.
     """
     file = ConfigFile(path, f"[context.{_UNSAVED}]\n")
     before = file.contexts()[_UNSAVED]

@@ -1,6 +1,8 @@
-"""Several contexts and regions shown together. Each has its own connection, arming and journal.
+"""Opens several contexts and regions, and merges their data so that the screens can show them together.
 
-Their data is combined. A context that cannot be read is shown as a problem and does not hide the others.
+Each has its own `ContextSession`, with its own connection, permission for changes and journal. `SessionGroup` merges
+their `FleetState` snapshots into one; the app has a group even for a single context. A context that cannot be read is
+shown as a problem and does not hide the others.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ class UnopenedContext(NamedTuple):
 
 
 class OpenedContexts(NamedTuple):
-    """The connections to the contexts and regions asked for."""
+    """The connections that were opened, and in `closed` the contexts that could not be."""
 
     connections: tuple[Connection, ...]
     closed: tuple[UnopenedContext, ...] = ()
@@ -73,7 +75,7 @@ def _regions_of(other_contexts: OtherContexts, context: str | None, regions: Seq
 
 
 class SessionGroup:
-    """All contexts and regions shown; at least one."""
+    """The sessions of all contexts and regions that are shown; there is at least one."""
 
     def __init__(self, members: Sequence[ContextSession], closed: Sequence[UnopenedContext] = ()) -> None:
         self.members = tuple(members)
@@ -94,7 +96,7 @@ class SessionGroup:
 
     @property
     def fleet(self) -> FleetState:
-        """Return the combined data."""
+        """The merged snapshot of all sessions. It is cached until one of theirs is replaced."""
         if not self.many:
             return self.members[0].fleet
         fleets = tuple(session.fleet for session in self.members)
@@ -116,11 +118,11 @@ class SessionGroup:
 
     @property
     def known_problems(self) -> KnownProblems:
-        """Return the same problems with their age."""
+        """All problems, together with whether any cluster's status is outdated."""
         return KnownProblems(self.problems, bool(self.fleet.old_statuses))
 
     def _token_problems(self) -> Iterable[Problem]:
-        """Yield what comparisons of tokens have found. Where there are clusters, their checks name the same."""
+        """Yield the problems from comparing tokens, except in contexts whose clusters' checks report them."""
         open_sync = Fix(says="Open Sync with enter; delete no copy")
         for session in self.members:
             check = session.fleet.token_check
@@ -175,31 +177,31 @@ class SessionGroup:
             error=None,
             status_error=None,
             holds_error=None,
-            checks=_first(fleet.checks for fleet in fleets),
-            holds=_first(fleet.holds for fleet in fleets),
-            problems=_first(fleet.problems for fleet in fleets),
-            statuses=_first(fleet.statuses for fleet in fleets),
+            checks=_merge_first_wins(fleet.checks for fleet in fleets),
+            holds=_merge_first_wins(fleet.holds for fleet in fleets),
+            problems=_merge_first_wins(fleet.problems for fleet in fleets),
+            statuses=_merge_first_wins(fleet.statuses for fleet in fleets),
             old_statuses=frozenset().union(*(fleet.old_statuses for fleet in fleets)),
             runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in fleets), key=lambda run: run.began)),
             awaited=sum(not fleet.answered for fleet in fleets),
-            unread=tuple(self._unread()),
+            unread=tuple(self._unread_problems()),
             unfinished=tuple(self._unfinished_problems()),
         )
 
     def _unfinished_problems(self) -> Iterable[Problem]:
         """Yield each piece of unfinished work once, with its context and region unless that is the first."""
-        listed: set[Hashable] = set()
+        seen_identities: set[Hashable] = set()
         for session in self.members:
             if session is self.members[0]:
-                where = ""
+                location = ""
             else:
-                where = context_name(session)
+                location = context_name(session)
             for problem in session.fleet.unfinished:
-                if problem.error or problem.identity not in listed:
-                    listed.add(problem.identity)
-                    yield replace(problem, location=where)
+                if problem.error or problem.identity not in seen_identities:
+                    seen_identities.add(problem.identity)
+                    yield replace(problem, location=location)
 
-    def _unread(self) -> Iterable[Problem]:
+    def _unread_problems(self) -> Iterable[Problem]:
         """Yield a problem for each context and region that could not be read, with advice for that context."""
         for session in self.members:
             if error := session.fleet.unread_because:
@@ -208,10 +210,10 @@ class SessionGroup:
             yield _unread_problem(error, name)
 
 
-def _unread_problem(error: HsmctlError, where: str) -> Problem:
+def _unread_problem(error: HsmctlError, location: str) -> Problem:
     from hsmctl.status.rules.region_problems import of_unread_region  # the first frame imports no rules
 
-    return of_unread_region(error, where)
+    return of_unread_region(error, location)
 
 
 def context_name(session: ContextSession) -> str:
@@ -230,9 +232,9 @@ def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None])
     return SessionGroup(sessions, opened.closed)
 
 
-def _first(parts: Iterable[Mapping[str, T]]) -> Mapping[str, T]:
+def _merge_first_wins(mappings: Iterable[Mapping[str, T]]) -> Mapping[str, T]:
     """Merge mappings; for a repeated key, the first value counts."""
     merged: Mapping[str, T] = {}
-    for part in parts:
-        merged = {**part, **merged}
+    for mapping in mappings:
+        merged = {**mapping, **merged}
     return merged

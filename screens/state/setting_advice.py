@@ -1,4 +1,8 @@
-"""The `config set` commands in advice: what they set, in words, and which of them a window can do."""
+"""Finds the `hsmctl config set` commands in advice, so that the UI can offer to carry them out.
+
+Hints of errors and plans are strings with embedded `Command` objects. If one suggests a setting that the UI may change,
+its window offers ctrl+s, and describes the setting in words instead of showing the command.
+"""
 
 from __future__ import annotations
 
@@ -10,10 +14,10 @@ from hsmctl.base.command import Blank, Command, commands_in
 from hsmctl.base.settings.hints import ADD_CLIENT, BLANKS
 
 SET = "config set"
-_GUARDS = frozenset({"read_only", "protect"})
+_SAFETY_SETTINGS = frozenset({"read_only", "protect"})
 """The settings that keep the UI from making changes, and which it therefore never changes."""
-_SECTIONS = ("accounts.", "clients.", "cluster.", "tokens.", "waivers.")
-"""The beginnings of the settings that belong to a section of a context, which only the file has."""
+_SECTION_PREFIXES = ("accounts.", "clients.", "cluster.", "tokens.", "waivers.")
+"""The prefixes of the settings in subsections of a context; these can be changed only in the file."""
 
 
 def settings_in(command: Command) -> dict[str, str]:
@@ -22,14 +26,15 @@ def settings_in(command: Command) -> dict[str, str]:
 
 
 def adds_client_host(command: Command) -> bool:
-    """Return whether a `config set` stands for any new client host, which has a form of its own."""
+    """Return whether the command is the generic advice to add a client host, which has its own form."""
     return command.arguments == commands_in(ADD_CLIENT)[0].arguments
 
 
 def offered_settings(advice: Iterable[str], *, is_saved: bool) -> list[Command]:
-    """Return the `config set` commands in these texts that ^s can do.
+    """Return the `config set` commands in these texts that the UI can carry out on ctrl+s.
 
-    `is_saved` says whether the configuration file has the context. If not, only its plain settings can be changed.
+    Args:
+        is_saved: Whether the configuration file has the context. If not, only top-level settings can be changed.
     """
     commands = dict.fromkeys(command for text in advice for command in commands_in(text) if command.verb == SET)
     return [command for command in commands if _can_be_done(command, is_saved=is_saved)]
@@ -37,11 +42,11 @@ def offered_settings(advice: Iterable[str], *, is_saved: bool) -> list[Command]:
 
 def _can_be_done(command: Command, *, is_saved: bool) -> bool:
     keys = settings_in(command)
-    if adds_client_host(command) or command.options.get("--context") or _GUARDS.intersection(keys):
+    if adds_client_host(command) or command.options.get("--context") or _SAFETY_SETTINGS.intersection(keys):
         return False
     if is_saved:
         return True
-    return not (command.options.get("--add") or any(key.startswith(_SECTIONS) for key in keys))
+    return not (command.options.get("--add") or any(key.startswith(_SECTION_PREFIXES) for key in keys))
 
 
 def settings_in_words(command: Command) -> str:
@@ -59,12 +64,12 @@ def settings_in_words(command: Command) -> str:
 
 def setting_label(key: str) -> str:
     """Return a dotted key in words, such as "Password of batch_cu" or "Sudo of app1"."""
-    *above, name = key.split(".")
-    if above[-1:] == ["passwords"]:
+    *parent_keys, name = key.split(".")
+    if parent_keys[-1:] == ["passwords"]:
         return f"Password of {name}"
-    if above == ["admin_keys"]:
+    if parent_keys == ["admin_keys"]:
         return f"Key of {name}"
     words = label_text(name.replace("_", " "))
-    if above and above[-1] not in BLANKS:
-        return f"{words} of {above[-1]}"
+    if parent_keys and parent_keys[-1] not in BLANKS:
+        return f"{words} of {parent_keys[-1]}"
     return words

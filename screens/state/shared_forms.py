@@ -1,4 +1,8 @@
-"""The shell commands that several screens offer in their menus."""
+"""Declares the UI commands that several screens offer and that run a shell command of hsmctl.
+
+The arguments are the name after `:`, the help text, and the words of the shell command. A `form_command` opens that
+command's form; a `report_command` runs it at once and shows its output.
+"""
 
 from __future__ import annotations
 

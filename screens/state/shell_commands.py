@@ -1,4 +1,7 @@
-"""Complete the commands that leave the UI for a shell."""
+"""Makes the commands that the UI suggests runnable in a shell, by adding context, region and cluster.
+
+The UI may have switched to another context or region than the shell's default, so a copied command must name them.
+"""
 
 from __future__ import annotations
 
@@ -12,5 +15,9 @@ T = TypeVar("T")
 
 
 def for_shell(document: T, context: Context, cluster_id: str | None = None) -> T:
-    """Return the document or text with commands for this context, whose region may have been switched in the UI."""
+    """Return a text, or a structure with texts, whose embedded commands name this context.
+
+    Args:
+        cluster_id: The cluster for the commands that name none themselves.
+    """
     return with_runnable_commands(document, shell_context_of_ui(context), cluster_id)

@@ -1,4 +1,4 @@
-"""Short names of clusters, zones and states."""
+"""Shortens the names of clusters, regions, AZs and states, and lists of names, for narrow table cells."""
 
 from __future__ import annotations
 
@@ -40,11 +40,14 @@ def region_word(region: str) -> str:
 
 
 def zone_names(zones: Iterable[str]) -> dict[str, str]:
-    """Return short names of zones, without their common beginning, such as `a` and `b`."""
+    """Map each AZ to its name without the prefix that all share, such as `a` and `b`."""
     ordered = sorted(set(zones))
     if len(ordered) < 2:
         return {zone: zone[-1:] or "–" for zone in ordered}
-    shared = 0
-    while all(zone[shared : shared + 1] == ordered[0][shared : shared + 1] != "" for zone in ordered):
-        shared += 1
-    return {zone: zone[shared:] or "–" for zone in ordered}
+    prefix_length = 0
+    while all(
+        zone[prefix_length : prefix_length + 1] == ordered[0][prefix_length : prefix_length + 1] != ""
+        for zone in ordered
+    ):
+        prefix_length += 1
+    return {zone: zone[prefix_length:] or "–" for zone in ordered}

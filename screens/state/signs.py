@@ -1,6 +1,11 @@
-"""The one way to the sign of a cluster, a tab, an HSM, a client, a key or a user.
+"""Chooses the *sign* (the status symbol, a `Mark`) of a cluster, tab, HSM, client, key or user.
 
-A view says what it has seen itself, and draws what `sign_of` returns. `tests/screens/test_signs.py` forbids other ways.
+A view passes `sign_of` what it has read itself, and draws the result. That result also reflects the problems known from
+all other sources, so no screen shows ✓ for something that another screen shows as broken. `tests/screens/test_signs.py`
+forbids other ways to a sign.
+
+The thing that gets the sign is a `Subject`: a predicate that selects the problems about it. The `…_subject` functions
+build these predicates.
 """
 
 from __future__ import annotations
@@ -16,15 +21,15 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.status.rules.problem import Problem, StatusTopic
 
 Subject = Callable[[Problem], bool]
-"""Something that has a sign. It tells whether a problem is about it."""
+"""A predicate that tells whether a problem is about the thing that gets a sign."""
 NO_FINDING = Mark.REPORTED
 """What a view passes to `sign_of` if it has seen nothing wrong. It is not for drawing."""
 
 
 def sign_of(subject: Subject, known: KnownProblems, seen: Mark = NO_FINDING) -> Mark:
-    """Return the sign of a subject: that of its worst problem, unless what a view has `seen` of it is worse.
+    """Return the sign of the subject's worst problem, or the view's own result `seen` if that is worse.
 
-    A tick needs a current list of problems that has none about the subject.
+    A good sign requires a current list of problems; with an outdated one it becomes "unproven".
     """
     if problem := deciding_problem(subject, known, seen):
         return problem.mark
@@ -34,7 +39,10 @@ def sign_of(subject: Subject, known: KnownProblems, seen: Mark = NO_FINDING) -> 
 
 
 def deciding_problem(subject: Subject, known: KnownProblems, seen: Mark) -> Problem | None:
-    """Return the problem that gives a subject its sign. A warning that was `seen` gives way only to a failure."""
+    """Return the problem that determines the subject's sign, or None if the view's own result does.
+
+    If `seen` is a failure, it always stands. If it is a warning, only a failure overrides it.
+    """
     worst = next(filter(subject, known.problems), None)
     if worst is None or seen.tone is Tone.BAD:
         return None
@@ -44,27 +52,27 @@ def deciding_problem(subject: Subject, known: KnownProblems, seen: Mark) -> Prob
 
 
 def everything(_: Problem) -> bool:
-    """Stand for a whole cluster, or for all that are shown."""
+    """Accept every problem; the subject for a whole cluster, or for all clusters."""
     return True
 
 
 def tab_subject(noun: str) -> Subject:
-    """Return all that a screen speaks of."""
+    """Select the problems whose topic the screen `noun` covers."""
     return partial(is_subject_of, noun)
 
 
 def area_subject(noun: str) -> Subject:
-    """Return the subject of the problems whose details are on this screen."""
+    """Select the problems whose details are on the screen `noun`."""
     return lambda problem: screen_of(problem) == noun
 
 
 def topic_subject(topic: StatusTopic) -> Subject:
-    """Return the subject of one topic of `hsmctl status`."""
+    """Select the problems of one topic of `hsmctl status`."""
     return lambda problem: problem.topic is topic
 
 
 def hsm_subject(hsm_id: str) -> Subject:
-    """Return an HSM. One that a repair replaces has that repair's problem until it is gone."""
+    """Select the problems of an HSM, including one whose repair is going to replace that HSM."""
 
     def is_about_hsm(problem: Problem) -> bool:
         repair = problem.remedy.repair
@@ -74,17 +82,17 @@ def hsm_subject(hsm_id: str) -> Subject:
 
 
 def hsm_health_subject(hsm_id: str) -> Subject:
-    """Return the state and the health of an HSM, without its keys, its users and the paths to it."""
+    """Select the problems with an HSM's state and health, but not with its keys, users or network paths."""
     return lambda problem: problem.topic is StatusTopic.HSM and hsm_id in problem.hsms
 
 
 def client_subject(name: str) -> Subject:
-    """Return a client."""
+    """Select the problems of the client with this name."""
     return lambda problem: problem.client == name
 
 
 def user_subject(name: str) -> Subject:
-    """Return a user, with the logins that were refused to it."""
+    """Select the problems of an HSM user, including its refused logins."""
 
     def is_about_user(problem: Problem) -> bool:
         listed_by = problem.sync_finding.listed_by if problem.sync_finding else ""
@@ -94,7 +102,10 @@ def user_subject(name: str) -> Subject:
 
 
 def key_subject(name: str, references: Collection[str]) -> Subject:
-    """Return a key. Its name counts only where it or a problem has no reference, because labels can be equal."""
+    """Select the problems of a key by its key references, or by its name if either side has none.
+
+    The name is only the fallback, because several keys can have the same label.
+    """
 
     def is_about_key(problem: Problem) -> bool:
         if references and problem.sync_finding and problem.sync_finding.references:

@@ -1,4 +1,8 @@
-"""The readings behind the status of a session. Each runs on a thread, and imports its service only then."""
+"""The blocking reads with which `ContextSession` gets the status of its clusters.
+
+They wrap the services behind `hsmctl status`. Each runs on a thread and imports its service only then, so that the UI's
+first frame does not wait for the imports.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ if TYPE_CHECKING:
 
 
 def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
-    """Read the status of all clusters. In the lab it includes users, whichever way keys are checked."""
+    """Read the status of all clusters. In the lab, a client host is also asked about the users."""
     from hsmctl.status.status import StatusChecks, StatusOptions
 
     context = connection.context
@@ -40,7 +44,7 @@ def read_metrics(connection: Connection, statuses: Sequence[ClusterStatus]) -> t
 
 
 def check_hosts(connection: Connection, cluster: Cluster) -> HostChecks:
-    """Check the hosts of a cluster against its present HSMs."""
+    """Check the cluster's client hosts against its current HSMs; return the outcome by host name."""
     from hsmctl.app.cluster_clients import check_clients
 
     try:
@@ -69,16 +73,17 @@ def running_elsewhere(connection: Connection, account: str, region: str) -> list
         for operation in connection.use(UnfinishedWorkFinder).last_running
         if operation.plan.account in ("", account)
         and operation.plan.region in ("", region)
-        and (connection.operations.running_elsewhere(operation) or _is_local_other(connection, operation))
+        and (connection.operations.running_elsewhere(operation) or _runs_in_other_local_process(connection, operation))
     ]
 
 
-def _is_local_other(connection: Connection, operation: Operation) -> bool:
+def _runs_in_other_local_process(connection: Connection, operation: Operation) -> bool:
+    """Return whether another process on this machine holds the operation."""
     return connection.operations.holder(operation) not in (None, os.getpid())
 
 
 def read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
-    """Read interrupted operations and what drills left."""
+    """Read the interrupted operations, and the resources that restore tests have left behind."""
     from hsmctl.status.rules.unfinished import of_interrupted
     from hsmctl.status.unfinished import UnfinishedWorkFinder
 

@@ -1,4 +1,8 @@
-"""The one way in which every view numbers the steps of a plan."""
+"""Numbers the steps of a plan, so that all views show the same "step 3 of 7".
+
+The journal counts every step. The user sees *rows*, each of which may stand for several steps. In a long `cluster up`,
+rows are further grouped into *phases*, the stages of the wizard for a new cluster, and the phases are counted instead.
+"""
 
 from __future__ import annotations
 
@@ -41,13 +45,13 @@ def rows_by_phase(plan: Plan) -> dict[str, list[PlanRow]]:
 
 
 def step_count(plan: Plan, done: int) -> tuple[int, int]:
-    """Return how many steps count as done after so many of the journal's, and how many there are."""
+    """Return the finished and the total steps as the user counts them, after `done` steps of the journal."""
     rows = numbered_rows(plan)
     total = max((row.number for row in rows), default=0)
     return next((row.number - 1 for row in rows if row.step_numbers[-1] > done), total), total
 
 
 def position_text(plan: Plan, done: int) -> str:
-    """Say which step is running after so many of the journal's."""
+    """Return a text such as `step 3 of 7`, after `done` steps of the journal."""
     finished, total = step_count(plan, done)
     return f"step {min(finished + 1, total)} of {total}"

@@ -1,4 +1,7 @@
-"""A stopped lab is one problem, however many readings have failed because of it."""
+"""Detects that the lab, hsmctl's local emulation of AWS and HSMs, is stopped, and starts it again.
+
+A stopped lab makes every read fail. The UI shows the single error `LAB_STOPPED` instead of all those failures.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ def is_lab_stopped(connection: Connection) -> bool:
 
 
 def of_stopped_lab(fleet: FleetState) -> FleetState:
-    """Keep the clusters as they were last seen, and nothing that was judged about them."""
+    """Return the snapshot for a stopped lab: the last known clusters, without their problems and checks."""
     return fleet._replace(
         error=LAB_STOPPED,
         status_error=LAB_STOPPED,
@@ -36,10 +39,11 @@ def of_stopped_lab(fleet: FleetState) -> FleetState:
 
 
 def start_lab(connection: Connection) -> None:
-    """Start the lab as it was left, on a thread. Only its applications need the steps for a cluster.
+    """Start the lab with its previous options. This blocks, so call it on a thread.
 
-    Raises:
-        HsmctlError: it did not start.
+    The steps that set up a cluster are skipped, unless the lab runs applications that change keys.
+
+    Raises HsmctlError if the lab did not start.
     """
     from hsmctl.lab_client.lab import LabRunner
     from hsmctl.lab_client.values import LabOptions

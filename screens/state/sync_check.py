@@ -1,4 +1,10 @@
-"""The comparison of a cluster's replicas, or what the cluster reports about itself."""
+"""`SyncCheck`, the UI's record of a cluster's last or running sync check.
+
+A sync check finds out whether all HSMs hold the same keys, in one of two ways. It compares *replicas* (HSMs or tokens
+that can be read one by one), and the result is in `judgement`. Or it relies on what the cluster reports about itself
+through CloudWatch and cloudhsm-cli, and the result is in `coverage`. `run_sync_check.py` fills the record, and
+`FleetState.checks` holds it.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +28,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, kw_only=True)
 class CheckOptions(SyncRequest):
-    """How a cluster is checked."""
+    """The options of a sync check that the UI runs."""
 
     in_background: bool = True
     once: bool = False
-    """Whether later checks go back to the options from before."""
+    """Whether these options apply to this check only, so that later checks use the previous ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,10 +47,11 @@ class SyncCheck:
     """Whether the HSMs of `judgement` were read through a client host."""
     replicas: tuple[Replica, ...] = ()
     judgement: CheckSummary | None = None
+    """The comparison of the replicas that have answered so far."""
     coverage: CoverageReport | None = None
     """What the cluster reports about itself, if its HSMs cannot be asked one by one."""
     past: tuple[PastCheck, ...] = ()
-    """Earlier checks of the same replicas on this machine and this one, oldest first."""
+    """The stored recent checks of the same cluster or tokens, including this one, oldest first."""
     at: datetime | None = None
     """When the last complete reading ended."""
     waiting_for: frozenset[str] = frozenset()
@@ -55,9 +62,9 @@ class SyncCheck:
     ended: datetime | None = None
     """When the last check ended."""
     memory: Outcome[Memory] | None = None
-    """What was remembered of the cluster right after it."""
+    """What was stored about the cluster right after the check; later differences show that it is outdated."""
     is_overtaken: bool = False
-    """Whether a later look has found or closed a problem, or an HSM of a failed check is gone."""
+    """Whether the results are outdated: a problem was found or closed since, or a failed check's HSM is gone."""
 
     @property
     def current(self) -> SyncCheck:

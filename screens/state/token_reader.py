@@ -1,4 +1,8 @@
-"""Read what tokens say about themselves, without trying a refused PIN again and without asking for one."""
+"""Reads the description of each PKCS#11 token for the Tokens screen, without risking a locked user.
+
+Tokens that get their PIN from the same source are opened one after another. If one refuses the PIN, it is not tried on
+the others. The screen asks `needs_typing` first, so that no PIN prompt opens unasked.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,10 @@ from hsmctl.token.rules.mechanism import TokenFacts
 
 
 class TokenReader:
-    """Tokens whose PIN has one source are read one after another; the others do not wait for them."""
+    """Reads tokens in parallel, except those that share the source of their PIN."""
 
     def __init__(self) -> None:
-        self._turns: defaultdict[Hashable, Lock] = defaultdict(Lock)
+        self._lock_by_pin_source: defaultdict[Hashable, Lock] = defaultdict(Lock)
         self._refused: dict[Hashable, str] = {}
         """By the source of a PIN, the name of the token that has refused it."""
 
@@ -40,19 +44,19 @@ class TokenReader:
             HsmctlError: it did not answer.
         """
         source = token.entry.password or token.identity
-        async with self._turns[source]:
+        async with self._lock_by_pin_source[source]:
             refused_by = self._refused.get(source, token.name)
             if refused_by != token.name:
                 why = f"token {refused_by} refused the same PIN"
                 raise Denied(f"token {token.name} was not opened", why, "correct the PIN, then press r")
             try:
-                return await call(partial(_describe, token.session.connection, token.name))
+                return await call(partial(_describe_token, token.session.connection, token.name))
             except Denied:
                 self._refused[source] = token.name
                 raise
 
 
-def _describe(connection: Connection, name: str) -> TokenFacts:
+def _describe_token(connection: Connection, name: str) -> TokenFacts:
     replicas = [connection.token(name)]
     return connection.token_opener.look(
         replicas, seconds_left(), lambda _, token: token.objects.describe(only_to_show=True)

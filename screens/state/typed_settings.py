@@ -1,4 +1,9 @@
-"""Settings that are typed into a form: a new client host, and the hosts and the CA file of a new cluster."""
+"""Handles the form fields that are settings of the context rather than options of the command.
+
+These are a new client host, and the client hosts and CA file of a new cluster. The latter form the cluster's *table*,
+its `cluster.NAME` section in the configuration file. `TypedSettings` applies them to the connection while the command
+makes its plan, and then saves or drops them.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +26,11 @@ from hsmctl.base.settings.typed import typed_settings
 from hsmctl.connection import Connection
 
 ADDRESS = "ssh"
-"""The field that only the form of a new host fills."""
+"""The name of the field with the SSH address; it is filled only for a new host."""
 HOSTS = "own_hosts"
+"""The name of the field with the new cluster's client hosts."""
 CA_FILE = "own_ca"
-"""The fields that make the table of a cluster."""
+"""The name of the field with the new cluster's CA file."""
 LOCAL = "local"
 
 
@@ -44,7 +50,11 @@ def client_entry(address: str, source: str, *, sudo: bool) -> dict[str, Any]:
 
 
 def shell_line(form: Form, values: FieldValues, begin: Sequence[str]) -> str:
-    """Return what does the same as a form in a shell: its command, after the one that saves the typed settings."""
+    """Return the shell line that does the same as the form, with `config set` first if settings were typed.
+
+    Args:
+        begin: The global options that follow `hsmctl`.
+    """
     secret_names = {field.name for field in form.fields if field.secret}
     line = command_line(form, {name: texts for name, texts in values.items() if name not in secret_names}, begin)
     settings: dict[str, Any] = {}
@@ -83,7 +93,7 @@ def _typed_table(values: FieldValues) -> dict[str, Any]:
 
 
 class TypedSettings:
-    """They apply while the form's plan is made and shown, and last only if they are saved."""
+    """Applies a form's settings temporarily, while its plan is made and shown, until `save` or `drop`."""
 
     def __init__(self, connection: Connection, path: Path) -> None:
         self._connection = connection
@@ -94,12 +104,13 @@ class TypedSettings:
         self._tables: dict[str, dict[str, Any]] = {}
 
     def run(self, values: FieldValues, command: Callable[[], FormAnswer]) -> FormAnswer:
-        """Run a command with the typed settings. A host for no new cluster is saved as soon as there is a plan.
+        """Run the form's command with the typed settings in effect.
 
-        It is also saved if it is refused with a command to run on it first, which would not know it otherwise.
+        A new host is saved as soon as the command succeeds, unless the form also has settings for a new cluster. It is
+        saved too if the command fails with advice to run another command on that host, which would not know the host
+        otherwise.
 
-        Raises:
-            HsmctlError: a value is invalid, the command fails, or the file cannot be written.
+        Raises HsmctlError if a value is invalid, the command fails, or the file cannot be written.
         """
         saved = self._without_typed()
         context = self._with_table(self._with_host(saved.context, values), values)
@@ -116,6 +127,7 @@ class TypedSettings:
         return answer
 
     def _run_keeping_advised_host(self, command: Callable[[], FormAnswer]) -> FormAnswer:
+        """Run the command, and save the new host if the error's hint names it."""
         try:
             return command()
         except Conflict as error:
@@ -127,7 +139,11 @@ class TypedSettings:
             raise Conflict(error.what, error.why, f"{name} is now saved in the context; " + advice) from error
 
     def save(self) -> None:
-        """Write them to the file. A table lasts until hsmctl ends if the file lacks its context or its hosts."""
+        """Write the typed settings to the configuration file.
+
+        A cluster's table stays in memory only, until hsmctl ends, if the file lacks the context or one of the table's
+        hosts.
+        """
         if self._saved is None:
             return
         context = self._connection.context
@@ -143,7 +159,7 @@ class TypedSettings:
         self._saved = None
 
     def drop(self) -> None:
-        """Go on without what was not saved."""
+        """Remove the typed settings from the connection, unless they were saved."""
         if self._saved:
             self._connection.use_settings(self._without_typed())
             self._saved = None
@@ -157,6 +173,7 @@ class TypedSettings:
         return replace(settings, context=replace(settings.context, clients=saved.clients, cluster=saved.cluster))
 
     def _with_host(self, context: Context, values: FieldValues) -> Context:
+        """Return the context with the typed host, and remember that host for `save`."""
         self._host = {}
         entry = _typed_host(values)
         if not entry:
