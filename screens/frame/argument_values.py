@@ -1,4 +1,8 @@
-"""Values offered by completion for the argument of a `:` command."""
+"""Supplies the values that tab completion offers for the argument of a `:` command.
+
+Each command declares the kind of its argument, an `ArgumentKind`. The values come from the settings and from data that
+the UI already has; nothing is requested from AWS or an HSM.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +25,11 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
         case ArgumentKind.THEME:
             return sorted(screen.hsmctl_app.available_themes, key=lambda name: (not name.startswith("hsmctl"), name))
         case ArgumentKind.CLUSTER:
-            return sorted(_clusters(screen))
+            return sorted(_cluster_names_and_ids(screen))
         case ArgumentKind.CLUSTER_OR_TOKEN:
-            return sorted({*_clusters(screen), *(token.name for token in screen.hsmctl_app.sessions.tokens)})
+            return sorted(
+                {*_cluster_names_and_ids(screen), *(token.name for token in screen.hsmctl_app.sessions.tokens)}
+            )
         case ArgumentKind.HSM:
             if screen.cluster:
                 return sorted(hsm.hsm_id for hsm in screen.cluster.hsms)
@@ -49,9 +55,9 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
         case ArgumentKind.FILE:
             return _file_names(screen)
         case ArgumentKind.KEY:
-            return sorted({str(key.identity) for key in _keys(screen)} | _labels(screen))
+            return sorted({str(key.identity) for key in _compared_keys(screen)} | _reported_labels(screen))
         case ArgumentKind.KEY_ID:
-            return sorted({key.identity.key_id.hex() for key in _keys(screen) if key.identity.key_id})
+            return sorted({key.identity.key_id.hex() for key in _compared_keys(screen) if key.identity.key_id})
         case ArgumentKind.TOKEN:
             names = [token.name for token in screen.session.connection.context.tokens]
             if not screen.session.conveniences.hsms_are_tokens:
@@ -62,13 +68,13 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
         case ArgumentKind.CLIENT:
             return [client.name for client in screen.session.connection.context.clients]
         case ArgumentKind.CHECK:
-            ways = ["login", "each-hsm", "host", "control"]
+            check_methods = ["login", "each-hsm", "host", "control"]
             if screen.session.conveniences.hsms_are_tokens:
-                ways.insert(1, "lab-node")
-            return (*(f"--via {way}" for way in ways), "--deep")
+                check_methods.insert(1, "lab-node")
+            return (*(f"--via {method}" for method in check_methods), "--deep")
         case ArgumentKind.BUNDLE:
             if screen.cluster:
-                return [f"evidence-{screen.cluster.cluster_id}-{_moment(screen)}.json"]
+                return [f"evidence-{screen.cluster.cluster_id}-{_timestamp(screen)}.json"]
             return ()
         case _:
             return ()
@@ -79,10 +85,10 @@ def _file_names(screen: DataScreen) -> list[str]:
     from hsmctl.screens.frame.export import FORMATS, file_name
 
     clusters = [name for name, command in screen.crumbs if command.name == "overview"]
-    return [file_name((*clusters, screen.noun), _moment(screen), ending) for ending in FORMATS]
+    return [file_name((*clusters, screen.noun), _timestamp(screen), ending) for ending in FORMATS]
 
 
-def _keys(screen: DataScreen) -> Iterable[Key]:
+def _compared_keys(screen: DataScreen) -> Iterable[Key]:
     """Return the keys that the last check of this cluster found."""
     if screen.cluster is None:
         return ()
@@ -92,7 +98,7 @@ def _keys(screen: DataScreen) -> Iterable[Key]:
     return (key for keys in judgement.listed.values() for key in keys)
 
 
-def _labels(screen: DataScreen) -> set[str]:
+def _reported_labels(screen: DataScreen) -> set[str]:
     """Return the labels of the keys that the cluster reported at the last check."""
     if screen.cluster is None:
         return set()
@@ -102,10 +108,10 @@ def _labels(screen: DataScreen) -> set[str]:
     return set()
 
 
-def _moment(screen: DataScreen) -> str:
+def _timestamp(screen: DataScreen) -> str:
     return f"{screen.session.connection.clock.now():%Y%m%dT%H%M%SZ}"
 
 
-def _clusters(screen: DataScreen) -> Iterable[str]:
+def _cluster_names_and_ids(screen: DataScreen) -> Iterable[str]:
     clusters = screen.hsmctl_app.sessions.fleet.clusters or ()
     return (name for cluster in clusters for name in (cluster.tags.get("Name"), cluster.cluster_id) if name)

@@ -1,6 +1,11 @@
-"""The base of all screens that can be opened with `:NAME`, as opposed to the windows that cover them.
+"""`BaseScreen`, the base of all screens that open with `:NAME`, as opposed to the modal windows above them.
 
-Textual sends keys and messages to the screen. It passes each on to the part whose job it is.
+It lays out the header, tabs, body and line of keys, and has the Textual actions for the commands that every screen
+shares. Most actions only delegate to a helper object, such as `Navigation`, `CommandRunner` or `RowFilter`. What a
+screen shows is declared by its base class `DataScreen`.
+
+A screen draws from the session's shared snapshot, a `FleetState`, and may read data of its own in addition (`own`). A
+*noun* is the name of a screen, and a *fix* is the suggested next step for a problem.
 """
 
 from __future__ import annotations
@@ -49,7 +54,7 @@ if TYPE_CHECKING:
 
 
 def token_values(form: Form, name: str) -> dict[str, Sequence[str]]:
-    """Return the field by which a key command names the token that has the key, with this name."""
+    """Return the form values that make a `key` or `token` command act on the token `name`."""
     if form.path[0] not in ("key", "token"):
         return {}
     return {field: (name,) for field in ("on", "replica", "source") if form.field(field)}
@@ -62,10 +67,10 @@ class BaseScreen(DataScreen):
     ALLOW_IN_MAXIMIZED_VIEW = "Header, KeyLine, FilterLine, CommandLine, OperationStrip"
     ESCAPE_TO_MINIMIZE = False  # escape first closes a line that is typed in
     own: OwnData[Any] | None = None
-    """What the screen reads for itself, if that is one thing."""
+    """The data that the screen reads for itself, if it does so in a single read."""
 
     def __init_subclass__(cls, **options: Any) -> None:  # noqa: ANN401 - Textual's
-        """Bind the keys of the screen's own commands; they hide those of all screens."""
+        """Bind the keys of the subclass's own commands; they override the keys that all screens share."""
         cls.BINDINGS = bindings(cls.commands[len(COMMON) :])
         super().__init_subclass__(**options)
 
@@ -107,7 +112,7 @@ class BaseScreen(DataScreen):
         self._reloader.begin()
 
     def come_back(self) -> None:
-        """Show nothing that is older than the problems that lead here, and no old failure. Show all panels."""
+        """Prepare a cached screen for being shown again: end the zoom, and reload outdated or failed data."""
         self._zoom.end()
         self._reloader.come_back()
 
@@ -116,12 +121,12 @@ class BaseScreen(DataScreen):
         self.tick()
 
     async def on_worker_state_changed(self) -> None:
-        """Do what has waited for the screen's data."""
+        """Run a command that was waiting for the screen's data, and show any new data."""
         await self._handover.run_when_ready()
         self._reloader.catch_up()
 
     def tick(self) -> None:
-        """Update the ages; called every second."""
+        """Update the displayed ages and reload what is due; called every second."""
         if self.on_top:
             for session in self.hsmctl_app.sessions.members:
                 session.notice_age()
@@ -181,7 +186,10 @@ class BaseScreen(DataScreen):
         return argument_values(self, takes)
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Return values that fill in a form. None means that the form cannot be opened, and the reason was shown."""
+        """Return the values with which the screen fills in a form, such as the selected row.
+
+        None means that the form cannot be opened, and that the user was told why.
+        """
         return self.cluster_values(form)
 
     def cluster_values(self, form: Form) -> FieldValues:
@@ -207,7 +215,7 @@ class BaseScreen(DataScreen):
         await self.runner.perform(command, argument)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Tell Textual whether the command of a key can be used now. The key of a screen always answers."""
+        """Tell Textual whether a key's command is enabled. One that opens a screen always is, and warns itself."""
         if action == "run" and self.is_mounted:
             command = self.menu.named(str(parameters[0]))
             return command.noun or command.runs(self)
@@ -222,8 +230,8 @@ class BaseScreen(DataScreen):
         await self._perform_or_refuse(self.menu.named(noun), name)
 
     async def _perform_or_refuse(self, command: UiCommand, argument: str = "") -> None:
-        if command.noun and (why := why_refused(command, self)):
-            self.warn(why)
+        if command.noun and (refusal := why_refused(command, self)):
+            self.warn(refusal)
         else:
             await self.perform(command, argument)
 
@@ -270,7 +278,7 @@ class BaseScreen(DataScreen):
         self.menu.open_other_screens()
 
     async def action_fix(self) -> None:
-        """Open the step of the selected problem, or else that of the worst one."""
+        """Open the next step for the selected problem, or else for the worst one."""
         from hsmctl.screens.frame.fix import fix_action, open_fix, problem_action, step_action
 
         problem = self.problem
@@ -293,7 +301,10 @@ class BaseScreen(DataScreen):
             self.notify("Nothing to fix")
 
     async def _fix_unselected(self, problem: Problem) -> None:
-        """Open a problem's step. That of another cluster is opened from the list of problems, which names it."""
+        """Open the next step of a problem that is not selected on this screen.
+
+        For a problem of another cluster, go to the Problems screen first, which shows what cluster is meant.
+        """
         from hsmctl.screens.frame.fix import open_fix, problem_action
 
         app = self.hsmctl_app
@@ -399,6 +410,7 @@ class BaseScreen(DataScreen):
             self.hsmctl_app.check_tokens(token.session, options)
 
     def _refuse_check(self, error: HsmctlError) -> None:
+        """Show why `:check` was refused, with a suggested `sync check` rewritten as a `:check` line."""
         hint = error.hint
         if isinstance(hint, Command) and hint.verb == "sync check":
             hint = " ".join((":check", *hint.known_words))

@@ -1,4 +1,9 @@
-"""The base of all screens about one cluster or one token."""
+"""The base classes of the screens that show one cluster or one PKCS#11 token.
+
+The Keys and Sync screens can show either, and derive from `ClusterOrTokenScreen`. Screens that always have a cluster
+derive from `ClusterBaseScreen`. Both look their cluster up in the session's latest data, so its state and HSMs stay
+current.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +48,7 @@ class ClusterOrTokenScreen(BaseScreen):
 
     @property
     def check(self) -> SyncCheck:
-        """Return the last check of the cluster, or else of the context's tokens."""
+        """The last sync check of the cluster; without a cluster, that of the context's tokens."""
         return self.session.fleet.check(self.cluster)
 
     @property
@@ -55,7 +60,7 @@ class ClusterOrTokenScreen(BaseScreen):
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """Return the cluster or token, and the screen if it has no tab."""
+        """The header's breadcrumbs: the cluster or token, then the screen's title unless a tab shows it."""
         crumbs = []
         if self.cluster:
             crumbs.append((cluster_name(self.cluster), OVERVIEW))
@@ -78,7 +83,7 @@ class ClusterOrTokenScreen(BaseScreen):
 
 
 class ClusterBaseScreen(ClusterOrTokenScreen):
-    """A screen that only a cluster has."""
+    """A screen that always shows a cluster, never a token."""
 
     def __init__(self, session: ContextSession, cluster: Cluster, table: Table[Any]) -> None:
         self._cluster = cluster

@@ -1,4 +1,12 @@
-"""Run a shell command from a screen: fill in its form, confirm its plan, show its output."""
+"""Runs one of hsmctl's shell commands from a screen: shows its form, confirms its plan, shows its output.
+
+A `Form` has a field for each parameter of the command. Its values come from three sources: arguments `typed` after `:`,
+values `filled` in by the screen (such as the cluster and the selected row), and the user's input in the form's window.
+The window is skipped if nothing needs asking. The command then runs on a thread and returns either its output or a
+*plan*, a description of a change that `plan_change.py` confirms and applies.
+
+The app calls `open_form`. A `WaitWindow` covers the screen from start to end, so that keys typed early reach the form.
+"""
 
 from __future__ import annotations
 
@@ -40,13 +48,16 @@ if TYPE_CHECKING:
 
 
 _PLACEHOLDERS = frozenset(("CLUSTER", "FILE", "HOST", "ID", "KEY", "NAME", "NUMBER", "PATH", "REASON", "USER", "WHERE"))
+"""Words that stand for a value in printed advice. They are dropped if pasted, so that the form asks."""
 
 
 def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None = None) -> FieldValues:
-    """Return the values by field. `shorthand` names the field of a word that stands without its option.
+    """Parse the arguments that were typed after a command's name into values by field name.
 
-    Raises:
-        UsageError: the command does not take these arguments.
+    Raises UsageError if the command does not take these arguments.
+
+    Args:
+        shorthand: Returns the name of the field for a bare word, or an empty string for the next positional one.
     """
     options, words = _parse_words(form, text)
     values = {name: list(option_values) for name, option_values in options.items()}
@@ -73,9 +84,12 @@ def is_complete(form: Form, values: FieldValues) -> bool:
 
 
 def _parse_words(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
-    """Return the values of the options, and the other words. Secrets are no options here: `:` lines are saved."""
+    """Return the values of the options, and the remaining words.
+
+    Secret fields are not accepted as options, because `:` lines are saved in the history.
+    """
     options = [
-        _option(field) for field in form.fields if (field.option or field.name == "cluster") and not field.secret
+        _click_option(field) for field in form.fields if (field.option or field.name == "cluster") and not field.secret
     ]
     if form.plans:  # a plan updates the client hosts unless that is turned off in its window
         options.append(click.Option(["--update-clients"], is_flag=True, expose_value=False))
@@ -96,7 +110,7 @@ def _parse_words(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
     return values, words
 
 
-def _option(field: Field) -> click.Option:
+def _click_option(field: Field) -> click.Option:
     names = [*(field.spellings or (f"--{field.name}",)), field.name]
     if field.kind is FieldKind.FLAG:
         return click.Option(names, is_flag=True)
@@ -104,7 +118,7 @@ def _option(field: Field) -> click.Option:
 
 
 def _validate_values(form: Form, field: Field, values: Sequence[str]) -> list[str]:
-    """Return the values, choices as the command spells them, without the placeholders of printed advice."""
+    """Check a field's values; return them without placeholders, and with choices spelled as declared."""
     name = field.option or field.name
     choices = {choice.lower(): choice for choice in field.choices}
     real_values = [value for value in values if value not in _PLACEHOLDERS]
@@ -116,11 +130,10 @@ def _validate_values(form: Form, field: Field, values: Sequence[str]) -> list[st
     return [choices.get(value.lower(), value) for value in real_values]
 
 
-def _in_context(session: ContextSession, form: Form, text: str) -> str:
-    """Return the arguments without the options that name the context, region and profile that are in use.
+def _strip_context_options(session: ContextSession, form: Form, text: str) -> str:
+    """Return the arguments without `--context`, `--region` and the like, as in a pasted shell command.
 
-    Raises:
-        UsageError: they name others.
+    Raises UsageError if they name a context, region or profile other than the one in use.
     """
     context = session.connection.context
     in_use = {
@@ -173,9 +186,11 @@ _APPROVAL = "bundle"
 def open_form(
     screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str, *, suggested: bool = False
 ) -> None:
-    """Run a command with these arguments and what the screen knows; ask for the rest. `window` covers the screen.
+    """Start a command in the background with these arguments and the screen's values, and ask for the rest.
 
-    A command is `suggested` if hsmctl chose it as a fix, and the user did not type it.
+    Args:
+        window: The window that already covers the screen.
+        suggested: Whether hsmctl chose the command as a fix. Its form or plan is then always shown.
     """
     run_covered(screen, window, lambda window: _run_form(screen, window, command, arguments, suggested=suggested))
 
@@ -190,17 +205,18 @@ def _read_form(path: Sequence[str]) -> Form:
 async def _run_form(
     screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str, *, suggested: bool
 ) -> None:
+    """Collect the typed and the screen's values, then go straight to the plan or open the form."""
     form = await call(partial(_read_form, command.form))
-    typed = typed_values(form, _in_context(screen.session, form, arguments), command.shorthand)
+    typed = typed_values(form, _strip_context_options(screen.session, form, arguments), command.shorthand)
     typed_names = set(typed)
     if "terms" in typed:  # they choose the keys, in place of the selected ones
         typed_names.add("keys")
-    rest = replace(form, fields=tuple(field for field in form.fields if field.name not in typed_names))
+    untyped_form = replace(form, fields=tuple(field for field in form.fields if field.name not in typed_names))
     is_own_command = command in screen.commands
     if is_own_command:
-        filled = screen.form_values(rest)
+        filled = screen.form_values(untyped_form)
     else:
-        filled = screen.cluster_values(rest)
+        filled = screen.cluster_values(untyped_form)
     if filled is None:
         return
     not_filled = typed_names
@@ -208,17 +224,22 @@ async def _run_form(
         not_filled = typed_names | {"hsm", "hsms"}
     filled = {name: values for name, values in filled.items() if name not in not_filled}
     is_about_row = not screen.spans_clusters or suggested or screen.hsm_id or "host" in filled
-    chosen = screen.chosen_cluster
-    if filled.get("cluster") and chosen and screen.session.fleet.cluster(chosen.cluster_id) and not is_about_row:
-        filled["cluster"] = (chosen.cluster_id,)
-    subject: Sequence[Spans] = ()
+    chosen_cluster = screen.chosen_cluster
+    if (
+        filled.get("cluster")
+        and chosen_cluster
+        and screen.session.fleet.cluster(chosen_cluster.cluster_id)
+        and not is_about_row
+    ):
+        filled["cluster"] = (chosen_cluster.cluster_id,)
+    subject_lines: Sequence[Spans] = ()
     if is_own_command:
-        subject = screen.form_subject(rest)
-    if subject and screen.table.lists_targets and screen.target_name != screen.runner.form_target:
+        subject_lines = screen.form_subject(untyped_form)
+    if subject_lines and screen.table.lists_targets and screen.target_name != screen.runner.form_target:
         screen.warn("the list has changed since that key was pressed; select again")
         return
     settings = TypedSettings(screen.session.connection, screen.hsmctl_app.config_file)
-    run = _FormRun(screen, screen.session, window, form, filled, subject, settings, screen.table.rows.items)
+    run = _FormRun(screen, screen.session, window, form, filled, subject_lines, settings, screen.table.rows.items)
     has_all_values = is_complete(form, {**typed, **filled}) and all(typed.values())
     at_once = has_all_values and (bool(arguments) or command.at_once)
     if is_undeclared(command) and not form.plans:  # nothing else would show what it is going to do
@@ -234,27 +255,32 @@ async def _run_form(
 
 @dataclass(frozen=True, slots=True)
 class _FormRun:
-    """One command on its way from the form to its result."""
+    """One run of a command, from its form to its plan or output."""
 
     screen: BaseScreen
     session: ContextSession
     window: WaitWindow
     form: Form
     filled: FieldValues
-    """What the screen knows; it is not asked for."""
+    """The values that the screen supplies; the form does not ask for them."""
     about: Sequence[Spans]
+    """Lines of text that name what the command will change."""
     settings: TypedSettings
     earlier_rows: Sequence[object]
+    """The table's rows before the command, by which a newly created row is recognized."""
 
     async def plan(self, typed: FieldValues, *, may_ask: bool = True) -> None:
-        """Show the plan without the form; if a value or a password is refused, the form.
+        """Make and show the plan without opening the form first.
 
-        With `may_ask`, the form is also shown if the plan lacks an approval file or an MFA key. It is shown after a
-        cancelled plan whose failed checks advise one of its fields.
+        The form opens after all if a value or password is refused, or if the plan is cancelled and its failed checks
+        advise a field of the command.
+
+        Args:
+            may_ask: Whether the form also opens if the plan lacks an approval file or an MFA key.
         """
         values = {**typed, **self.filled}
         try:
-            answer = await self.window.wait(call(partial(self._run, values)))
+            answer = await self.window.wait(call(partial(self._run_command, values)))
         except (UsageError, PinRefused, LoginBlocked) as error:
             self.screen.hsmctl_app.key_queue.drop()
             await self.ask(typed, refused=error)
@@ -280,23 +306,27 @@ class _FormRun:
         refused: HsmctlError | None = None,
         advice: Sequence[str] = (),
     ) -> None:
-        """Show the form, and again with the same values if its plan is cancelled.
+        """Show the form, and show it again with the same values if its plan is cancelled.
 
-        The form gets every field that `advice`, one of its errors or one of its plans names.
+        Any field that `advice`, an error or a plan names is added to the form.
+
+        Args:
+            at_once: Whether the form is submitted without waiting for the user.
+            refused: The error of an earlier attempt, to show in the form.
         """
         layout = await self.window.wait(call(partial(layout_for, self._situation(typed), at_once=at_once)))
         if layout is None:
             return
-        opening = settled(layout, {**self.filled, **typed})
-        asks_nothing = all(field.rare and not (field.required or field.suggested) for field in opening.shown)
+        initial_form = settled(layout, {**self.filled, **typed})
+        asks_nothing = all(field.rare and not (field.required or field.suggested) for field in initial_form.shown)
         if self.form.plans and asks_nothing and not (refused or typed or advice):
             self.screen.hsmctl_app.key_queue.skipped_form = True
-            await self.plan(opening.fixed, may_ask=False)
+            await self.plan(initial_form.fixed, may_ask=False)
             self.screen.hsmctl_app.key_queue.skipped_form = False
             return
-        allowed = None
+        confirm_changes_allowed = None
         if self.form.changes:
-            allowed = partial(changes_allowed, self.session, self.window)
+            confirm_changes_allowed = partial(changes_allowed, self.session, self.window)
         prompt = await self.window.wait(call(partial(settings_prompt, self.screen.hsmctl_app, self.session.connection)))
         if prompt is None:
             return
@@ -307,15 +337,15 @@ class _FormRun:
             form_window = FormWindow(
                 self.form,
                 self.filled,
-                self._run,
+                self._run_command,
                 layout=layout,
                 typed=typed,
                 begin=context_options(self.session.connection.context),
                 about=self.about,
-                where=self._where(opening),
+                where=self._target_names(initial_form),
                 at_once=at_once,
                 refused=refused,
-                allowed=allowed,
+                allowed=confirm_changes_allowed,
                 advice=FormAdvice(self._wording, prompt.offered, prompt.ask),
             )
             answer = await self.window.ask(form_window)
@@ -348,11 +378,12 @@ class _FormRun:
         )
 
     async def _confirm(self, plan: Plan, values: FieldValues, fields: Sequence[Field] = ()) -> bool:
-        line = shell_line(self.form, values, context_options(self.session.connection.context))
+        """Show the plan and apply it if confirmed; return whether it was. Unsaved typed settings are dropped."""
+        equivalent_shell_line = shell_line(self.form, values, context_options(self.session.connection.context))
         verb = " ".join(self.form.path)
-        again = partial(self._plan_again, values)
+        plan_again = partial(self._plan_again, values)
 
-        def before() -> None:
+        def before_first_step() -> None:
             self.settings.save()
             self._select_result(values)
             if self.screen.table.id == "kms":  # AWS chooses the ids
@@ -360,41 +391,51 @@ class _FormRun:
 
         try:
             return await confirm_and_apply(
-                self.screen, self.window, again, line, verb=verb, made=plan, fields=fields, before=before
+                self.screen,
+                self.window,
+                plan_again,
+                equivalent_shell_line,
+                verb=verb,
+                made=plan,
+                fields=fields,
+                before=before_first_step,
             )
         finally:
             self.settings.drop()
 
     def _returned_ids(self, run_index: int) -> Iterable[str]:
+        """Return the ids that the steps of the operation `fleet.runs[run_index]` have produced so far."""
         runs = self.session.fleet.runs
         return runs[run_index].results.values() if run_index < len(runs) else ()
 
     def _select_result(self, values: FieldValues) -> None:
+        """Have the table select the row that the command creates or renames, if this screen lists it."""
         table_id, field_name = _RESULT_NAMES.get(self.form.path, ("", ""))
         name = first(values, field_name)
         if name and self.screen.table.id == table_id:
             self.screen.table.select_result(name, self.earlier_rows)
 
-    def _where(self, form: Form) -> str:
+    def _target_names(self, form: Form) -> str:
         """Name the cluster and the token that the screen has filled in, unless a field shows them."""
-        asked = {field.name for field in form.shown}
-        places = []
+        shown_field_names = {field.name for field in form.shown}
+        targets = []
         for field_name in ("cluster", "on", "replica", "source"):
-            place = first(self.filled, field_name)
-            if place and field_name not in asked:
-                cluster = self.session.fleet.cluster(place)
+            target = first(self.filled, field_name)
+            if target and field_name not in shown_field_names:
+                cluster = self.session.fleet.cluster(target)
                 if cluster and len(self.session.fleet.called(cluster.name)) == 1:
-                    place = cluster.name
-                places.append(place)
-        return " · ".join(dict.fromkeys(places))
+                    target = cluster.name
+                targets.append(target)
+        return " · ".join(dict.fromkeys(targets))
 
     def _plan_again(self, values: FieldValues) -> Plan:
-        answer = self._run(values)
+        answer = self._run_command(values)
         if answer.plan is None:
             raise Conflict("nothing is left to plan", " ".join(answer.lines[:1]), "press esc")
         return answer.plan
 
     def _situation(self, typed: FieldValues) -> Situation:
+        """Collect what the form's layout depends on: the cluster, the known values and the screen's rows."""
         screen = self.screen
         fleet = self.session.fleet
         selected = screen.table.marked_items
@@ -415,7 +456,7 @@ class _FormRun:
             listed={kind: screen.arguments(kind) for kind in LISTED if kind in kinds},
         )
 
-    def _run(self, values: FieldValues) -> FormAnswer:
+    def _run_command(self, values: FieldValues) -> FormAnswer:
         from hsmctl.app import forms
 
         app = self.screen.hsmctl_app
@@ -423,6 +464,11 @@ class _FormRun:
         return self.settings.run(values, partial(forms.fill, self.session.connection, self.form, values))
 
     def _finish(self, answer: FormAnswer | Future[FormAnswer] | None, values: FieldValues) -> None:
+        """Handle the end of a command that made no plan.
+
+        Args:
+            answer: Its output; a future if the user closed the window while it ran; None if it was cancelled.
+        """
         self.settings.drop()
         app = self.screen.hsmctl_app
         if isinstance(answer, FormAnswer):
@@ -464,5 +510,5 @@ def context_options(context: Context) -> tuple[str, ...]:
         return ("--lab",)
     if context.name:
         return ("-c", context.name)
-    chosen = {"--profile": context.profile, "--region": context.region}
-    return tuple(word for option, value in chosen.items() if value for word in (option, value))
+    options = {"--profile": context.profile, "--region": context.region}
+    return tuple(word for option, value in options.items() if value for word in (option, value))

@@ -1,4 +1,9 @@
-"""The commands of a screen with their keys, and the menus and the help that list them."""
+"""Looks up a screen's commands and their keys, and opens the menus and the help that list them.
+
+Each `BaseScreen` has one `CommandMenu`. A screen's `commands` are those that all screens share (`COMMON`), followed by
+its own, whose names and keys take precedence. An `Offer` is a command with its keys and, if it cannot be used now, the
+reason.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from hsmctl.screens.widgets.header import KeyLine
 
 
 class CommandMenu:
-    """What can be done on one screen."""
+    """The commands of one screen, with the keys that really trigger them there."""
 
     def __init__(self, screen: DataScreen) -> None:
         self._screen = screen
@@ -30,12 +35,13 @@ class CommandMenu:
 
     def keys_of(self, command: UiCommand) -> tuple[str, ...]:
         """Return the keys of a command as shown to users, without those that this screen uses otherwise."""
-        declared = command.name, command.key
-        if declared not in self._keys:
-            self._keys[declared] = self._free_keys(command)
-        return self._keys[declared]
+        cache_key = command.name, command.key
+        if cache_key not in self._keys:
+            self._keys[cache_key] = self._free_keys(command)
+        return self._keys[cache_key]
 
     def _free_keys(self, command: UiCommand) -> tuple[str, ...]:
+        """Return the command's keys, except those that the screen's own other commands have taken."""
         own_commands = self._screen.commands[len(COMMON) :]
         taken_keys = {key for other in own_commands if other.name != command.name for key in self._all_keys(other)}
         return tuple(key for key in self._all_keys(command) if key not in taken_keys)
@@ -84,15 +90,17 @@ class CommandMenu:
         from hsmctl.screens.widgets.actions_window import ActionsWindow
 
         self._screen.table.keep_selection()
-        self._screen.app.push_screen(ActionsWindow(title, groups, partial(self._choose, self._screen.target_name)))
+        self._screen.app.push_screen(ActionsWindow(title, groups, partial(self._run_chosen, self._screen.target_name)))
 
-    def _choose(self, target_name: str | None, command: UiCommand) -> None:
+    def _run_chosen(self, target_name: str | None, command: UiCommand) -> None:
+        """Run the command chosen in a menu, unless it is a form or change and the selected row has changed."""
         if (command.form or command.changes) and target_name not in (None, self._screen.target_name):
             self._screen.warn(f"the list has changed since the menu opened for {target_name}; select again")
         else:
             self._screen.post_message(KeyLine.Chosen(command))
 
     def _all_keys(self, command: UiCommand) -> tuple[str, ...]:
+        """Return the configured or else the default keys of a command, as shown to users."""
         return keycaps(self._screen.hsmctl_app.key_of(command.name, command.key))
 
 

@@ -1,4 +1,7 @@
-"""The commands for Textual's command palette, found by name or description."""
+"""Supplies the current screen's commands to Textual's command palette.
+
+The palette searches their names and help texts. Each hit is one line with the keys, the name and the help.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,12 @@ from hsmctl.screens.state.command_list import BASIC, COMMON
 from textual.command import DiscoveryHit, Hit, Hits, Provider
 from textual.content import Content
 
-_KEYS = 8
-_NAMES = 14
-"""Widths of the columns for keys and names."""
-_WINDOW = 110
-_FRAME = 6
-"""Largest width of the window, and the width of its frame and scrollbar."""
+_KEYS_WIDTH = 8
+_NAMES_WIDTH = 14
+"""The width of the column with the commands' names."""
+_MAX_WINDOW_WIDTH = 110
+_FRAME_WIDTH = 6
+"""The width that the window's frame and scrollbar take."""
 
 
 class CommandProvider(Provider):
@@ -25,7 +28,7 @@ class CommandProvider(Provider):
     async def discover(self) -> Hits:
         """Yield all commands."""
         for keys, command, run in self._runs():
-            yield DiscoveryHit(_line(keys, command, Content(command.name), self._room), run, text=command.name)
+            yield DiscoveryHit(_entry_line(keys, command, Content(command.name), self._room), run, text=command.name)
 
     async def search(self, query: str) -> Hits:
         """Yield the commands whose name or description matches."""
@@ -33,16 +36,19 @@ class CommandProvider(Provider):
         for keys, command, run in self._runs():
             score = max(matcher.match(command.name), matcher.match(command.help) / 2)
             if score > 0:
-                line = _line(keys, command, matcher.highlight(command.name), self._room)
+                line = _entry_line(keys, command, matcher.highlight(command.name), self._room)
                 yield Hit(score, line, run, text=command.name)
 
     @property
     def _room(self) -> int:
         """Return the width of a line."""
-        return min(_WINDOW, self.screen.size.width) - _FRAME
+        return min(_MAX_WINDOW_WIDTH, self.screen.size.width) - _FRAME_WIDTH
 
     def _runs(self) -> Iterator[tuple[str, UiCommand, Callable[[], Awaitable[None]]]]:
-        """Yield commands and how to run them, the screen's own first; none in a window, which has its own keys."""
+        """Yield the keys, command and callback of each entry, the screen's own commands first.
+
+        Nothing is yielded while a window is on top, because it has its own keys.
+        """
         screen = self.screen
         if isinstance(screen, BaseScreen):
             commands = screen.menu.available_commands()
@@ -54,8 +60,12 @@ def _palette_order(command: UiCommand) -> tuple[bool, bool, bool]:
     return command in BASIC, command in COMMON, not command.noun
 
 
-def _line(keys: str, command: UiCommand, name: Content, room: int) -> Content:
+def _entry_line(keys: str, command: UiCommand, name: Content, width: int) -> Content:
     """Show keys, name and description in one line."""
-    lead = (f"{keys:<{_KEYS}}", "$text-accent"), name.stylize("bold"), " " * (_NAMES - name.cell_length)
-    line = Content.assemble(*lead, (command.help, "$text-muted"))
-    return line.truncate(room, ellipsis=True)
+    leading_columns = (
+        (f"{keys:<{_KEYS_WIDTH}}", "$text-accent"),
+        name.stylize("bold"),
+        " " * (_NAMES_WIDTH - name.cell_length),
+    )
+    line = Content.assemble(*leading_columns, (command.help, "$text-muted"))
+    return line.truncate(width, ellipsis=True)

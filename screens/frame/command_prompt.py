@@ -1,4 +1,8 @@
-"""The `:` line of a screen: open it, complete and explain what is typed, and run it."""
+"""Controls the `:` line of a screen, in which the user types a command or the name of a screen.
+
+`CommandPrompt` mounts the `CommandLine` widget, gives it completions and a preview of what the line would do, and
+passes an entered command to the `CommandRunner`. Accepted lines are saved in the history.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ class CommandPrompt:
         if screen.query(CommandLine):
             return
         screen.table.keep_selection()
-        line = CommandLine(self._completions, screen.hsmctl_app.preferences.lines, beginning, self._meaning)
+        line = CommandLine(self._completions, screen.hsmctl_app.preferences.lines, beginning, self._preview)
         await screen.mount(line, before="KeyLine")
         line.take_keyboard()
 
@@ -42,7 +46,9 @@ class CommandPrompt:
         if command:
             preferences = screen.hsmctl_app.preferences
             screen.hsmctl_app.save_preferences(replace(preferences, lines=preferences.with_line(event.line)))
-            if command.name == ADD.name:  # its key asks where; the line says it, and by default adds one
+            if (
+                command.name == ADD.name
+            ):  # the + key opens a form; a typed :add is complete, and adds one HSM by default
                 command = command._replace(at_once=True)
             await self._runner.perform(command, arguments)
 
@@ -66,7 +72,7 @@ class CommandPrompt:
             commands = reachable_commands(commands, screen)
         return completions(line, [command for command in commands if command.runs(screen)], screen.arguments)
 
-    def _meaning(self, line: str) -> str:
+    def _preview(self, line: str) -> str:
         """Return what a line would do, or why it cannot be run."""
         if not line:
             return ""

@@ -1,4 +1,9 @@
-"""Run a command: as an action of the screen, through its form, or on the screen that has it."""
+"""Runs a UI command that was chosen by key, menu or `:` line.
+
+Depending on its declaration, a command is a Textual action of the current screen, opens the form of a shell command, or
+is *handed over* to the other screen that has it. Before a command that changes anything, the user is asked to allow
+changes, unless they are already allowed (the session is *armed*).
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,10 @@ if TYPE_CHECKING:
 
 
 class FormOpened(Message):
-    """The form of a shell command is wanted. `window` covers the screen, so that the next keys reach the form."""
+    """Asks the app to open the form of a shell command.
+
+    `window` already covers the screen, so that the next keys reach the form.
+    """
 
     def __init__(
         self, screen: DataScreen, command: UiCommand, arguments: str, window: WaitWindow, *, suggested: bool
@@ -34,7 +42,7 @@ class FormOpened(Message):
 
 
 class HandedOver(Message, bubble=False):
-    """A command of this screen was asked for on another one."""
+    """Tells a screen to run one of its commands, which the user asked for on another screen."""
 
     def __init__(self, name: str, argument: str) -> None:
         super().__init__()
@@ -51,9 +59,13 @@ class CommandRunner:
         """What was selected when the last form was asked for."""
 
     async def perform(self, command: UiCommand, argument: str = "", *, suggested: bool = False) -> None:
-        """Run a command; a change asks to allow changes first. One of another screen opens it, unless it is a form.
+        """Run a command, after asking to allow changes if it makes any.
 
-        A form that is `suggested` as a fix is shown, or its plan, even if its arguments are complete.
+        A command of another screen opens that screen first, unless it is a form.
+
+        Args:
+            suggested: Whether hsmctl chose the command as a fix. Its form or plan is then shown even if its arguments
+                are complete.
         """
         screen = self._screen
         fitting = command if argument else screen.fitting_command(command)
@@ -62,7 +74,9 @@ class CommandRunner:
         command = fitting
         if command.name == REFRESH.name and MFA_CODES.ask_again():
             screen.hsmctl_app.look_anew()
-        elif command.name == REFRESH.name and screen.fleet.old_statuses:  # a tab's own data brings no tick back
+        elif (
+            command.name == REFRESH.name and screen.fleet.old_statuses
+        ):  # reloading the tab alone would leave the status outdated
             screen.hsmctl_app.look(afresh=True)
         if command.name in (REFRESH.name, CHECK.name):
             screen.session.connection.passwords.forget_refused()
@@ -91,15 +105,15 @@ class CommandRunner:
             app.screen.post_message(HandedOver(command.name, argument))
 
     def when_allowed(self, change: Callable[[], Awaitable[object]]) -> None:
-        """Ask whether changes are allowed from now on; if so, go on."""
+        """Ask the user to allow changes, and call `change` if they do."""
         from hsmctl.screens.widgets.allow_window import AllowWindow
 
-        async def answered(allowed: bool | None) -> None:  # noqa: FBT001 - Textual's
+        async def continue_if_allowed(allowed: bool | None) -> None:  # noqa: FBT001 - Textual's
             if allowed:
                 await change()
 
         session = self._screen.session
-        self._screen.app.push_screen(AllowWindow(session.arming, context_name(session)), answered)
+        self._screen.app.push_screen(AllowWindow(session.arming, context_name(session)), continue_if_allowed)
 
     def open_form(self, command: UiCommand, arguments: str, *, suggested: bool = False) -> WaitWindow:
         """Cover the screen, and ask the app for the form of a shell command. Returns the cover."""

@@ -1,4 +1,8 @@
-"""Key bindings from the configuration: keys by command name, in place of the defaults."""
+"""Validates the setting `ui.keys`, which gives commands of the UI other keys than their defaults.
+
+It maps a command's name to key names. Only a command that has a default key can be given another. The setting is
+checked before the UI starts.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +15,8 @@ from hsmctl.screens.state.command_list import ALL
 
 from hsmctl.base.errors import UsageError
 
-_KEY = r"(?:(?:ctrl|shift|alt|super)\+)*[A-Za-z0-9_]+"
-_KEYS = re.compile(f"{_KEY}(?:,{_KEY})*")
+_KEY_PATTERN = r"(?:(?:ctrl|shift|alt|super)\+)*[A-Za-z0-9_]+"
+_KEY_LIST = re.compile(f"{_KEY_PATTERN}(?:,{_KEY_PATTERN})*")
 """Key names as Textual spells them, separated by commas."""
 
 
@@ -24,7 +28,7 @@ def checked_keys(keys: Mapping[str, str]) -> Mapping[str, str]:
     """
     default_keys = {command.name: command.key for command in ALL}
     if not set(keys) <= set(default_keys):
-        default_keys |= _all_keys()
+        default_keys |= _default_keys_of_all_screens()
     for name, key_names in keys.items():
         if name not in default_keys:
             hint = ""
@@ -33,12 +37,12 @@ def checked_keys(keys: Mapping[str, str]) -> Mapping[str, str]:
             raise UsageError(f"ui.keys.{name}", "unknown command", hint)
         if not default_keys[name]:
             raise UsageError(f"ui.keys.{name}", "this command cannot have a key", f":{name}")
-        if not _KEYS.fullmatch(key_names):
+        if not _KEY_LIST.fullmatch(key_names):
             hint = "for example f5, ctrl+r or S; separate several with commas"
             raise UsageError(f"ui.keys.{name}", f"{key_names or 'empty text'} is not a key", hint)
     return keys
 
 
-def _all_keys() -> dict[str, str]:
+def _default_keys_of_all_screens() -> dict[str, str]:
     """Return the default keys of all commands. Slow, so called only if a command of a single screen is configured."""
     return {command.name: command.key for _, command in commands_by_screen()}

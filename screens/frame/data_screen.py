@@ -1,6 +1,11 @@
-"""What a screen shows: its context, its cluster, a table, and the details of the selected row.
+"""`DataScreen`, which declares what a screen shows: a context, a cluster, a table and the selected row's details.
 
-The parts that carry out commands work on this class; `BaseScreen` puts them together.
+Most members are defaults that the screens in `views/` override. The helpers that carry out commands depend only on this
+class; its subclass `BaseScreen` creates them and binds the keys.
+
+A *noun* is the name by which a screen is opened. The *verdict* is the banner above the table, a *sign* is a status
+symbol such as ✓, and a *fix* is the next step for a problem, which the key `f` opens. `Spans` are one line of text with
+styles.
 """
 
 from __future__ import annotations
@@ -46,13 +51,13 @@ _WINDOW_WIDTH = 104
 """Longest line in a window with details."""
 _WIDTHS = [(0, "-narrow"), (100, "-medium"), (160, "-wide")]
 _HEIGHTS = [(0, "-short"), (36, "-tall")]
-"""The CSS classes that a screen gets from a width or height on."""
+"""Like `_WIDTHS`: pairs of a minimum size and the CSS class that a screen gets from that size on."""
 
 
 def _size_classes(size: Size) -> Iterator[str]:
     """Yield the CSS classes for this size. Textual sets them too, but only after the first drawing."""
-    for length, steps in ((size.width, _WIDTHS), (size.height, _HEIGHTS)):
-        yield max((least, name) for least, name in steps if length >= least)[1]
+    for length, breakpoints in ((size.width, _WIDTHS), (size.height, _HEIGHTS)):
+        yield max((minimum, name) for minimum, name in breakpoints if length >= minimum)[1]
 
 
 def screen_of_problem(problem: Problem) -> str:
@@ -63,7 +68,7 @@ def screen_of_problem(problem: Problem) -> str:
 
 
 class Location(NamedTuple):
-    """A screen by name, with its cluster or token and its selected row."""
+    """What is needed to open a screen again: its name, its cluster or token, and its selected row."""
 
     noun: str
     cluster: Cluster | None
@@ -91,11 +96,11 @@ class DataScreen(Screen[None]):
     split: ClassVar[str] = "-fitted"
     """How table and details share the room: a class of `Split`."""
     spans_clusters: ClassVar[bool] = False
-    """Whether its rows belong to several clusters, without being a choice between them."""
+    """Whether the rows belong to several clusters, and selecting one does not choose its cluster for the tabs."""
     shows_repairs: ClassVar[bool] = False
     """Whether it shows how a repair has ended, until the operator leaves it."""
     noun = "fleet"
-    """The name it was opened by."""
+    """The name by which the screen was opened; the app sets it."""
 
     def __init__(self, session: ContextSession, table: Table[Any]) -> None:
         """Prepare the screen; `table` is the one that has the cursor and is filtered."""
@@ -144,7 +149,7 @@ class DataScreen(Screen[None]):
 
     @property
     def target_name(self) -> str | None:
-        """Return what an action would be about."""
+        """The name of the selection that an action would act on; None if there is none."""
         return self.selected_id
 
     @property
@@ -166,7 +171,7 @@ class DataScreen(Screen[None]):
 
     @property
     def location(self) -> Location:
-        """Return what leads back here."""
+        """The location with which the app can return to this screen and row."""
         return Location(self.noun, self.chosen_cluster, self.table.current_identity, self.token)
 
     @property
@@ -176,7 +181,7 @@ class DataScreen(Screen[None]):
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """Return the end of the path in the header, with the command that leads to each name."""
+        """The last breadcrumbs of the header, each with the command that a click on it runs."""
         return ((self.opened_by.title, self.opened_by),)
 
     @property
@@ -191,7 +196,7 @@ class DataScreen(Screen[None]):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return what `f` opens."""
+        """The next step that the key `f` opens; `NO_FIX` if there is none."""
         if self.problem:
             return self.problem.next_step
         return NO_FIX
@@ -210,7 +215,7 @@ class DataScreen(Screen[None]):
 
     @property
     def known_problems(self) -> KnownProblems:
-        """Return what the signs of this screen are derived from."""
+        """The problems from which this screen's status symbols are derived."""
         if not self.spans_clusters:
             return self.fleet.known_problems(self.cluster)
         problems = self.hsmctl_app.sessions.problems
@@ -218,7 +223,7 @@ class DataScreen(Screen[None]):
         return KnownProblems(own_problems, bool(self.fleet.old_statuses))
 
     def subject_problems(self) -> Sequence[Problem]:
-        """Return the problems with what this screen speaks of, worst first."""
+        """Return the problems with the topics that this screen covers, worst first."""
         if not self.fleet.problems:  # the first frame imports no rules
             return ()
         from hsmctl.screens.state.signs import tab_subject
@@ -226,7 +231,7 @@ class DataScreen(Screen[None]):
         return list(filter(tab_subject(self.noun), self.known_problems.problems))
 
     def banner_verdict(self, seen: tuple[Mark, str, str]) -> tuple[Mark, str, str]:
-        """Return the sign, the word and the sentence for the banner, given those for what the screen has read."""
+        """Return the banner's mark, word and sentence: the screen's own result `seen`, unless a problem is worse."""
         from hsmctl.screens.state.cluster_verdict import verdict_of
         from hsmctl.screens.state.signs import tab_subject
 
@@ -239,12 +244,15 @@ class DataScreen(Screen[None]):
 
     @property
     def on_top(self) -> bool:
-        """Return whether only windows are above it. If a covered screen redraws, Textual repaints everything."""
+        """Whether only modal windows lie above this screen.
+
+        A covered screen should not redraw, because Textual then repaints everything.
+        """
         return next((screen for screen in reversed(self.app.screen_stack) if not screen.is_modal), None) is self
 
     @property
     def is_current(self) -> bool:
-        """Return whether it can be seen. Textual's own answer includes covered screens, which causes repaints."""
+        """Whether the screen is visible. Textual's own answer includes covered screens, which causes repaints."""
         return self.on_top and super().is_current
 
     @property
@@ -258,7 +266,7 @@ class DataScreen(Screen[None]):
         return True
 
     def show(self) -> None:
-        """Show new data."""
+        """Redraw the screen's widgets from the current data; each screen overrides this."""
 
     def update_data(self, _: FleetState) -> None:
         """React to new data."""
@@ -269,11 +277,17 @@ class DataScreen(Screen[None]):
         """Update the header and the key line."""
 
     def fitting_command(self, command: UiCommand) -> UiCommand | None:
-        """Return the command that does this one's job for the selected item; None after saying why none does."""
+        """Return the command to run for the selected item, which a screen may swap for a more suitable one.
+
+        None means that no command applies, and that the user was told why.
+        """
         return command
 
     def why_unfit(self, command: UiCommand) -> str:  # noqa: ARG002 - for the screens that know
-        """Return why a command does not fit the selected item; typed with another item, it still runs."""
+        """Return why a command does not apply to the selected item, or an empty string if it does.
+
+        The command can still be typed with another item as its argument.
+        """
         return ""
 
     def reload(self) -> None:
@@ -368,7 +382,7 @@ class DataScreen(Screen[None]):
         self.detail.scroll_lines(-max(1, self.detail.size.height - 2))
 
     def _detail(self, room: Size) -> Iterable[Spans]:  # noqa: ARG002 - for screens with details
-        """Return the lines of the detail pane."""
+        """Return the lines of the detail pane for the selected row, laid out for the size `room`."""
         return ()
 
     @on(Table.Moved)

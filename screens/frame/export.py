@@ -1,4 +1,4 @@
-"""Save a screen to a file: its table as CSV or JSON, filtered and sorted as shown, or a picture as SVG.
+"""Saves a screen for `:save`: its table as CSV or JSON, filtered and sorted as shown, or a picture as SVG.
 
 Existing files are never overwritten. In CSV, a cell that a spreadsheet would read as a formula begins with an
 apostrophe, because anybody can choose the label of a key (OWASP, CSV Injection).
@@ -48,10 +48,10 @@ def svg(app: App[Any], title: str) -> str:
     return app.export_screenshot(title=title).replace("<svg ", '<svg xml:space="preserve" ', 1)
 
 
-def file_name(path: Sequence[str], moment: str, ending: str) -> str:
-    """Suggest a name made of screen and time, such as `lab-sync-20261123T021000Z.csv`."""
+def file_name(path: Sequence[str], timestamp: str, extension: str) -> str:
+    """Suggest a file name from the last two names in `path`, such as `lab-sync-20261123T021000Z.csv`."""
     stem = "-".join(re.sub(r"[\W_]", "-", name) for name in path[-2:])
-    return f"{stem}-{moment}.{ending}"
+    return f"{stem}-{timestamp}.{extension}"
 
 
 def ending(path: Path) -> str:
@@ -67,7 +67,7 @@ def ending(path: Path) -> str:
 
 
 def records(table: Table[Any]) -> list[dict[str, str]]:
-    """Return the rows of the table; a column for several replicas gives a value for each."""
+    """Return the shown rows as dictionaries. A column that covers several HSMs gives one entry for each."""
     columns = [column for column in table.rows.columns if column.name not in table.hidden]
     return [
         {name: text for column in columns for name, text in _cells(column, row).items()} for row in table.rows.shown

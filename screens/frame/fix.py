@@ -1,4 +1,10 @@
-"""Open the fix of a problem, filled in."""
+"""Carries out the key `f`, which opens the suggested next step for a problem.
+
+Rules state that step as a `Fix`: a shell command, a sentence, or both. `fix_action` translates it into a `FixAction`,
+usually a `:` line that opens a screen or a filled-in form, and `open_fix` runs that. A step that the UI cannot run,
+such as an `aws` command, is shown and copied to the clipboard. `OWN_WAYS` maps the shell commands for which the UI has
+a command of its own instead of a form.
+"""
 
 from __future__ import annotations
 
@@ -42,11 +48,12 @@ _TITLES: Mapping[str, str] = {
     "operation resume": "Resume",
     "lab up": "Start the lab",
 }
-"""What the UI's own ways do."""
+"""The label next to `f`, for the shell commands that the UI carries out without a form."""
 _SCREENS = {"hsm list": commands.CLUSTER, "timeline": commands.TIMELINE, "cluster init": commands.INITIALIZATION}
 """The screens that take the place of shell commands without options."""
-_AFTER_OPERATIONS = ("hsm ", "client ")
-"""The beginnings of steps that still seem due while an operation is doing them."""
+_BLOCKED_WHILE_RUNNING = ("hsm ", "client ")
+"""The prefixes of the lines that are refused while an operation runs on the cluster. Such a step still seems due while
+the operation is carrying it out."""
 
 
 class FixAction(NamedTuple):
@@ -104,7 +111,7 @@ def step_action(fix: Fix) -> FixAction:
 
 
 def problem_action(problem: Problem) -> FixAction | None:
-    """Return what `f` does about a problem: the step that `hsmctl status` prints. None if that is to wait."""
+    """Return the action for the next step that `hsmctl status` prints; None if there is only to wait."""
     repair = problem.remedy.repair
     fix = repair.due.fix if repair else problem.next_step
     if action := fix_action(fix):
@@ -140,13 +147,13 @@ def _known_value(command: Command, option: str) -> str:
 
 
 async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
-    """Open the plan, form or window of the fix, or copy it if only a shell can run it."""
+    """Open the plan, form or window of a fix, or show and copy it if only a shell can run it."""
     if action.line == "lab up" and screen.session.fleet.error is LAB_STOPPED:
         screen.app.run_worker(_start_lab(screen), group="operation")
         return
     for run in (*screen.session.running, *screen.session.fleet.unread_runs):
         is_on_cluster = screen.cluster and run.plan.cluster_id == screen.cluster.cluster_id
-        if is_on_cluster and action.line.startswith(_AFTER_OPERATIONS):
+        if is_on_cluster and action.line.startswith(_BLOCKED_WHILE_RUNNING):
             screen.notify("The next step is due when this has ended", title=capital(run.title), markup=False)
             return
     command = None
@@ -185,17 +192,17 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
 
 def _show_and_copy(screen: DataScreen, action: FixAction, refusal: str) -> None:
     """Show a step that must be taken outside the UI, and copy it. `refusal` says why the UI cannot run it."""
-    copied = screen.runnable(action.copied)
-    says = screen.runnable(action.says)
-    lines: list[Spans] = [((capital(text), TextRole.PLAIN),) for text in (says, refusal) if text]
-    if copied not in says:
-        lines.append(((copied, TextRole.ACCENT),))
-    screen.app.push_screen(TextWindow("Next step", lines, copied))
-    copy_text(screen.app, copied)
+    text_to_copy = screen.runnable(action.copied)
+    explanation = screen.runnable(action.says)
+    lines: list[Spans] = [((capital(text), TextRole.PLAIN),) for text in (explanation, refusal) if text]
+    if text_to_copy not in explanation:
+        lines.append(((text_to_copy, TextRole.ACCENT),))
+    screen.app.push_screen(TextWindow("Next step", lines, text_to_copy))
+    copy_text(screen.app, text_to_copy)
 
 
 def _check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
-    """Run exactly the check that is due, and stay in the view."""
+    """Run a sync check with the fix's arguments, for this once and without leaving the screen."""
     from hsmctl.screens.state.check_arguments import check_options
     from hsmctl.screens.state.sync_check import CheckOptions
 

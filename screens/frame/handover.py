@@ -1,4 +1,9 @@
-"""A command that was asked for on another screen waits here until its own screen has its data."""
+"""Delays a command that was typed on another screen until its own screen has loaded its data.
+
+If the user types a command that only another screen has, `CommandRunner` opens that screen and posts it a `HandedOver`
+message. The command may need a selected row, so `BaseScreen` parks the message here and calls `run_when_ready` whenever
+a worker changes state.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ from hsmctl.screens.state.command_list import ABANDON
 
 
 class Handover:
-    """The command that waits on one screen."""
+    """Holds the one command that is waiting for a screen's data."""
 
     def __init__(self, screen: DataScreen, menu: CommandMenu, runner: CommandRunner, prompt: CommandPrompt) -> None:
         self._screen = screen

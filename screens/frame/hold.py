@@ -1,4 +1,9 @@
-"""Hold a cluster, so that hsmctl deletes nothing from it, and release the hold."""
+"""Carries out `:hold` and `:release` for the cluster of a screen.
+
+A *hold* is a stored mark that makes hsmctl refuse to delete the cluster's HSMs and keys, for example while a difference
+between HSMs is investigated. Both commands need a reason. If none was typed, a window explains the effect and asks for
+one.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +25,11 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.cluster import Cluster
 
-_HELD = (
+_HOLD_EFFECTS = (
     "Until you release the hold, hsmctl deletes no HSM or key of this cluster, and does not delete or migrate it.",
     "Applications, the AWS console and other tools are not affected.",
 )
-_RELEASED = "hsmctl will allow deletions again, after its usual checks."
+_RELEASE_EFFECT = "hsmctl will allow deletions again, after its usual checks."
 
 
 async def hold(screen: DataScreen, reason: str) -> None:
@@ -32,7 +37,7 @@ async def hold(screen: DataScreen, reason: str) -> None:
     if not reason:
         ask_to_hold(screen, "")
     elif screen.cluster:
-        await _hold(screen, screen.cluster, reason)
+        await _put_hold(screen, screen.cluster, reason)
 
 
 def ask_to_hold(screen: DataScreen, suggested_reason: str) -> None:
@@ -42,9 +47,9 @@ def ask_to_hold(screen: DataScreen, suggested_reason: str) -> None:
     cluster = screen.cluster
     if cluster is None:
         return
-    effects = [((sentence, TextRole.PLAIN),) for sentence in _HELD]
+    effects = [((sentence, TextRole.PLAIN),) for sentence in _HOLD_EFFECTS]
     window = ReasonWindow(f"Put {_cluster_title(cluster)} on hold", effects, "Hold", suggested_reason)
-    screen.app.push_screen(window, partial(_hold, screen, cluster))
+    screen.app.push_screen(window, partial(_put_hold, screen, cluster))
 
 
 async def release(screen: DataScreen, reason: str) -> None:
@@ -52,7 +57,7 @@ async def release(screen: DataScreen, reason: str) -> None:
     if not reason:
         ask_to_release(screen, "")
     elif screen.cluster:
-        await _release(screen, screen.cluster, reason)
+        await _release_hold(screen, screen.cluster, reason)
 
 
 def ask_to_release(screen: DataScreen, suggested_reason: str) -> None:
@@ -62,32 +67,39 @@ def ask_to_release(screen: DataScreen, suggested_reason: str) -> None:
     cluster = screen.cluster
     if cluster is None:
         return
-    effects: list[Spans] = [((_RELEASED, TextRole.PLAIN),)]
-    if held := screen.session.fleet.holds.get(cluster.cluster_id):
-        effects.insert(0, ((f"On hold since {instant(held.set_at)}: ", TextRole.MUTED), (held.reason, TextRole.PLAIN)))
+    effects: list[Spans] = [((_RELEASE_EFFECT, TextRole.PLAIN),)]
+    if current_hold := screen.session.fleet.holds.get(cluster.cluster_id):
+        effects.insert(
+            0,
+            (
+                (f"On hold since {instant(current_hold.set_at)}: ", TextRole.MUTED),
+                (current_hold.reason, TextRole.PLAIN),
+            ),
+        )
     window = ReasonWindow(f"Release the hold on {_cluster_title(cluster)}", effects, "Release", suggested_reason)
-    screen.app.push_screen(window, partial(_release, screen, cluster))
+    screen.app.push_screen(window, partial(_release_hold, screen, cluster))
 
 
-async def _hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
+async def _put_hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
     if reason:
-        put = partial(screen.session.connection.use(ClusterHolds).put, cluster.cluster_id, reason)
-        await _change(screen, put, f"{_cluster_title(cluster)} is on hold")
+        put_hold = partial(screen.session.connection.use(ClusterHolds).put, cluster.cluster_id, reason)
+        await _apply_hold_change(screen, put_hold, f"{_cluster_title(cluster)} is on hold")
 
 
-async def _release(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
+async def _release_hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
     if reason:
-        end = partial(screen.session.connection.use(ClusterHolds).release, cluster.cluster_id, reason)
-        await _change(screen, end, f"Released the hold on {_cluster_title(cluster)}")
+        release_hold = partial(screen.session.connection.use(ClusterHolds).release, cluster.cluster_id, reason)
+        await _apply_hold_change(screen, release_hold, f"Released the hold on {_cluster_title(cluster)}")
 
 
-async def _change(screen: DataScreen, change: Callable[[], Hold], result: str) -> None:
+async def _apply_hold_change(screen: DataScreen, change: Callable[[], Hold], success_message: str) -> None:
+    """Run `change` on a thread, show `success_message` or the error, and read holds and status again."""
     try:
         await call(change)
     except HsmctlError as error:
         screen.warn(error_text(error))
     else:
-        screen.notify(result, markup=False)
+        screen.notify(success_message, markup=False)
     await screen.session.read_holds()
     screen.hsmctl_app.look(afresh=True)  # the next steps depend on what the journal says about the hold
 

@@ -1,4 +1,8 @@
-"""Where a key or a `:` line leads from a screen: up, to a screen by name, to an HSM, or to a problem."""
+"""Decides which screen a key or a `:` line leads to: one level up, a named screen, an HSM, or a problem.
+
+`Navigation` resolves typed names to a cluster, token or HSM, and warns if that fails. It then calls the app, which
+keeps the stack of screens. A *noun* is the name of a screen, such as `sync`.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +17,12 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
 
-_OF_TOKENS = (KEY.name, SYNC.name)
-"""The screens that a token has."""
+_TOKEN_SCREENS = (KEY.name, SYNC.name)
+"""The screens that can show a PKCS#11 token instead of a cluster."""
 
 
 class Navigation:
-    """The ways out of one screen. The app keeps the stack of screens."""
+    """Opens other screens from one screen."""
 
     def __init__(self, screen: DataScreen) -> None:
         self._screen = screen
@@ -33,9 +37,9 @@ class Navigation:
     def go(self, noun: str, name: str = "") -> None:
         """Open a screen, for the named or the current cluster. If the clusters are not known yet, open it later."""
         screen = self._screen
-        cluster = self._cluster(name)
+        cluster = self._find_cluster(name)
         needs_cluster = name or any(command.name == noun and command.takes for command in screen.commands)
-        if token := self._token(noun, name):
+        if token := self._find_token(noun, name):
             screen.hsmctl_app.go_to_token(noun, token)
         elif cluster is None and needs_cluster and self._clusters_pending:
             self._postponed = (noun, name)
@@ -47,7 +51,7 @@ class Navigation:
         elif namesakes := screen.hsmctl_app.sessions.fleet.called(name):
             cluster_ids = ", ".join(namesake.cluster_id for namesake in namesakes)
             screen.warn(f"several clusters are called {name}: {cluster_ids}")
-        elif noun in _OF_TOKENS and screen.hsmctl_app.sessions.tokens:
+        elif noun in _TOKEN_SCREENS and screen.hsmctl_app.sessions.tokens:
             screen.warn(f"there is no cluster or token {name}")
         else:
             screen.warn(f"there is no cluster {name}")
@@ -67,9 +71,9 @@ class Navigation:
         app = screen.hsmctl_app
         if screen.noun == HSM.name:
             app.go(CLUSTER.name, screen.cluster, screen.hsm_id)
-        elif screen.noun in _OF_TOKENS and screen.token:
+        elif screen.noun in _TOKEN_SCREENS and screen.token:
             app.go(TOKENS.name, None)
-        elif screen.noun not in (*_OF_TOKENS, TOKENS.name) and app.last_token:
+        elif screen.noun not in (*_TOKEN_SCREENS, TOKENS.name) and app.last_token:
             app.go_to_token(KEY.name, app.last_token)
         elif screen.noun != OVERVIEW.name and app.last_cluster:
             app.go(OVERVIEW.name, app.last_cluster)
@@ -98,7 +102,7 @@ class Navigation:
         fleet = self._screen.fleet
         return fleet.clusters is None and fleet.error is None
 
-    def _cluster(self, name: str) -> Cluster | None:
+    def _find_cluster(self, name: str) -> Cluster | None:
         """Return the cluster of this name, first of the screen's own context; without a name, the current one."""
         screen = self._screen
         if name:
@@ -110,11 +114,14 @@ class Navigation:
             return clusters[0]
         return None
 
-    def _token(self, noun: str, name: str) -> ShownToken | None:
-        """Return the token whose screen is meant: the named one, unless a cluster has that name, or the current one."""
+    def _find_token(self, noun: str, name: str) -> ShownToken | None:
+        """Return the token that the screen `noun` should show, or None if a cluster is meant.
+
+        That is the named token, unless a cluster has the same name, or without a name the current token.
+        """
         screen = self._screen
         app = screen.hsmctl_app
-        if noun not in _OF_TOKENS:
+        if noun not in _TOKEN_SCREENS:
             return None
         if name:
             if app.sessions.fleet.called(name):
@@ -133,7 +140,7 @@ class Navigation:
         return next((token for token in self._screen.hsmctl_app.sessions.tokens if token.name in problem.hsms), None)
 
     def _go_to_hsm(self, name: str) -> None:
-        """Open the HSM whose id ends like this; without a name, the cluster's worst."""
+        """Open the HSM whose id ends with `name`; without a name, the cluster's HSM with the worst state."""
         from hsmctl.screens.state.cluster_problems import worst_hsms_first
 
         screen = self._screen

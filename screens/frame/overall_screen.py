@@ -1,4 +1,8 @@
-"""The base of screens about all contexts and regions shown."""
+"""The base of the screens that cover all open contexts and regions at once, such as the list of clusters.
+
+Such a screen shows the merged data of a `SessionGroup`. Commands act in the context and region of the selected row, so
+`session` changes as the cursor moves.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""What a screen reads for itself, in the background: the last result stays until the next one arrives."""
+"""Reads the data that only one screen needs, such as a list of users, in the background.
+
+Data that all screens share comes from the session instead. `OwnData` keeps the last result until the next one arrives,
+and draws the screen's banner: the progress, the error, or the screen's verdict on the result. `BaseScreen` uses it
+through its attribute `own`.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,7 @@ if TYPE_CHECKING:
 
 Data = TypeVar("Data")
 _PROGRESS_INTERVAL = 0.5
-"""Seconds between two looks at how far a reading has come."""
+"""Seconds between two updates of the progress that the banner shows."""
 
 
 def missing_host_fix(screen: DataScreen) -> Fix:
@@ -43,7 +48,7 @@ def missing_host_fix(screen: DataScreen) -> Fix:
 
 
 class OwnData(Generic[Data]):
-    """The data with its age, and the screen's banner about it."""
+    """The last result of a screen's read, with its time and error."""
 
     def __init__(
         self,
@@ -56,9 +61,15 @@ class OwnData(Generic[Data]):
         empty: Sequence[Spans] = (),
         show_part: Callable[[Activity], object] = lambda _: None,
     ) -> None:
-        """Set up the data; `show` fills the table, else `empty` shows, `judge` gives the verdict, `what` is read.
+        """Prepare the read without starting it.
 
-        During the first reading, `show_part` is called whenever a listing has grown.
+        Args:
+            what: What is read, to follow "Reading" and "Could not read".
+            ask: Reads the data.
+            show: Fills the table from a result.
+            judge: Returns the banner's lines for a result and a width.
+            empty: The text of a table without rows.
+            show_part: Called during the first read whenever it has made progress, to show partial results.
         """
         self._show_part = show_part
         self._progress = ""
@@ -132,6 +143,7 @@ class OwnData(Generic[Data]):
             self._screen.verdict.update()
 
     def _verdict(self, room: Size) -> Iterator[Spans]:
+        """Yield the banner's lines: the error, the progress of the first read, or the verdict on the data."""
         if self.error:
             yield from verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read {self._what}", room.width)
             if self._screen.table.rows.items:

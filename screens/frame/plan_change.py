@@ -1,4 +1,12 @@
-"""Make a change: plan it on a thread, show the plan, ask for confirmation, apply it."""
+"""Takes a change from its plan to its result: makes the plan on a thread, shows it, and applies it if confirmed.
+
+A *plan* describes a change as steps and safety checks; once started it is an *operation*, which runs in the background
+whatever screen is shown. While the plan's window is open, the user can type the passwords it needs, or run the *fix* of
+a failed check, which may be another plan on top of this one.
+
+A `WaitWindow` covers the screen throughout, so that keys typed early reach the next window and not the screen. Forms
+call `confirm_and_apply`; an interrupted operation goes through `confirm_and_resume`.
+"""
 
 from __future__ import annotations
 
@@ -91,11 +99,17 @@ async def confirm_and_apply(
     fields: Sequence[Field] = (),
     before: Callable[[], None] | None = None,
 ) -> bool:
-    """Make a plan with warnings about other activity, ask for confirmation, and apply it.
+    """Show a plan with warnings about other activity, and start it if the user confirms.
 
-    `make` is called again after a fix; `made` is its first result, if that is known. `command` is the shell command
-    that makes the plan, `verb` its name, and `fields` are those of its form. `before` runs between the confirmation
-    and the first step. Returns whether it was confirmed.
+    Return True if it was confirmed or there is nothing to change.
+
+    Args:
+        make: Makes the plan; it is called again after a fix.
+        command: The shell line that makes the same plan.
+        verb: The name of that shell command, such as `hsm add`.
+        made: The first result of `make`, if the caller already has it.
+        fields: The fields of the command's form.
+        before: Called between the confirmation and the first step.
     """
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 
@@ -106,7 +120,7 @@ async def confirm_and_apply(
         if offer and not (offer.plan.steps or offer.plan.unmet):
             screen.notify("Nothing to change")
             return True
-        confirmed = None
+        confirmed_plan = None
         if offer:
             actions = PlanActions(
                 accept=review.accept,
@@ -114,29 +128,29 @@ async def confirm_and_apply(
                 check_again=partial(review.offer, make),
                 ask_settings=review.ask_settings,
             )
-            where = context_name(session)
-            confirmed = await window.ask(
-                ConfirmWindow(offer, where=where, command=command, fields=fields, actions=actions)
+            context_label = context_name(session)
+            confirmed_plan = await window.ask(
+                ConfirmWindow(offer, where=context_label, command=command, fields=fields, actions=actions)
             )
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False
     finally:
         session.connection.answers.forget()
-    if confirmed is None or not await changes_allowed(session, window):
+    if confirmed_plan is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
         return False
     if before:
         before()
-    _show_bring_up(screen, window, confirmed, confirmed.cluster_id or "")
-    change = session.apply(confirmed, review.secrets.playbook)
-    is_a_fix = any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack)
-    if any(step.inputs.get("bundle") for step in confirmed.steps):
-        await _wait_for_approvals(screen, window, confirmed, change)
-    elif confirmed.noun == "key" and not is_a_fix:
+    _show_bring_up(screen, window, confirmed_plan, confirmed_plan.cluster_id or "")
+    change = session.apply(confirmed_plan, review.secrets.playbook)
+    is_a_fix = any(isinstance(open_screen, ConfirmWindow) for open_screen in screen.app.screen_stack)
+    if any(step.inputs.get("bundle") for step in confirmed_plan.steps):
+        await _wait_for_approvals(screen, window, confirmed_plan, change)
+    elif confirmed_plan.noun == "key" and not is_a_fix:
         await _wait_for_result(screen.hsmctl_app, window, change)
     else:
-        _start(screen.hsmctl_app, change)
+        _start_in_background(screen.hsmctl_app, change)
     return True
 
 
@@ -150,7 +164,7 @@ async def _wait_for_approvals(
         screen.runner.open_form(APPROVE, shlex.quote(path), suggested=True)
 
     approval_window = ApprovalWindow(screen.session, plan.title, open_signing)
-    _start(screen.hsmctl_app, change)
+    _start_in_background(screen.hsmctl_app, change)
     await window.ask(approval_window)
 
 
@@ -160,7 +174,7 @@ async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutin
     from hsmctl.screens.widgets.result_window import ResultWindow
 
     awaited: asyncio.Future[RunningChange] = asyncio.get_running_loop().create_future()
-    _start(app, change, awaited)
+    _start_in_background(app, change, awaited)
     window.say("Applying the plan", "esc leaves it running")
     if run := await window.wait(awaited):
         window.leave()
@@ -175,22 +189,22 @@ async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation:
 
     session = screen.session
     review = _Review(screen)
-    done = {step.number for step in operation.steps if step.state is StepState.DONE}
-    confirmed = None
+    finished_steps = {step.number for step in operation.steps if step.state is StepState.DONE}
+    confirmed_plan = None
     if offer := await window.wait(review.offer_to_resume(operation)):
         actions = PlanActions(accept=review.accept, run_fix=review.run_fix)
-        confirmed = await window.ask(
-            ConfirmWindow(offer, operation.target, done, where=context_name(session), actions=actions)
+        confirmed_plan = await window.ask(
+            ConfirmWindow(offer, operation.target, finished_steps, where=context_name(session), actions=actions)
         )
-    if confirmed is None or not await changes_allowed(session, window):
+    if confirmed_plan is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
     else:
         _show_bring_up(screen, window, operation.plan, operation.target)
-        _start(screen.hsmctl_app, session.resume(operation, review.secrets.playbook))
+        _start_in_background(screen.hsmctl_app, session.resume(operation, review.secrets.playbook))
 
 
 def _show_bring_up(screen: BaseScreen, window: WaitWindow, plan: Plan, cluster_id: str) -> None:
-    """Follow a `cluster up` in the wizard, which opens the cluster at its end; not if it is the fix of another plan."""
+    """Open the wizard to follow a `cluster up`, unless that runs as the fix of another plan."""
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
     from hsmctl.initialization.rules.up_steps import NOUN
@@ -201,10 +215,10 @@ def _show_bring_up(screen: BaseScreen, window: WaitWindow, plan: Plan, cluster_i
 
 
 class _Review:
-    """What is read and run while one plan is shown."""
+    """The background work behind one plan's window: making the plan, testing passwords, running fixes."""
 
     secrets: PlanSecrets
-    """Those of the plan that was offered last."""
+    """The passwords and other secrets for the plan that was offered last."""
     _settings_prompt: SettingsPrompt
 
     def __init__(self, screen: BaseScreen, verb: str = "") -> None:
@@ -218,6 +232,7 @@ class _Review:
         return offer
 
     def _make_checked_offer(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
+        """Make the plan, evaluate its checks, and collect what its window offers. Runs on a thread."""
         from hsmctl.screens.frame.plan_fixes import plan_fixes
         from hsmctl.screens.frame.settings_prompt import settings_prompt
         from hsmctl.screens.state.plan_wording import plan_advice
@@ -258,7 +273,10 @@ class _Review:
         return await self._settings_prompt.ask(commands)
 
     def _with_saving(self, plan: Plan) -> Plan:
-        """Add the saving of settings to a plan, except in the lab, which writes its context anew at every start."""
+        """Add a step that saves the plan's new settings, or else advice to save them.
+
+        The lab gets neither, because it writes its context anew at every start.
+        """
         settings = self._session.connection.settings
         if settings.context.kind is ContextKind.LAB:
             return plan
@@ -272,6 +290,7 @@ class _Review:
             return with_save_advice(plan)
 
     def _cluster_name(self, plan: Plan) -> str:
+        """Return the name of the plan's cluster; empty if it has none or another cluster has the same."""
         names = {cluster.cluster_id: cluster.name for cluster in self._session.fleet.clusters or ()}
         name = names.pop(plan.cluster_id or "", "")
         if name in names.values():
@@ -279,7 +298,7 @@ class _Review:
         return name
 
     async def offer_to_resume(self, operation: Operation) -> PlanOffer:
-        """Find out what the unfinished steps need."""
+        """Return the offer for an interrupted operation, with the secrets that its remaining steps need."""
         self.secrets = await call(partial(PlanSecrets, self._session.connection, operation))
         questions = await call(self.secrets.questions)
         name = self._cluster_name(operation.plan)
@@ -288,7 +307,7 @@ class _Review:
         )
 
     async def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
-        """Test the typed passwords."""
+        """Test the typed passwords; return the refused one, or None if all are accepted."""
         return await call(partial(self.secrets.accept, answers))
 
     async def run_fix(self, fix: PlanFix, show: Callable[[Status], None]) -> None:
@@ -302,9 +321,9 @@ class _Review:
             cover = screen.runner.open_form(fix.command, fix.arguments, suggested=True)
         await cover.left.wait()
         started = [worker for worker in screen.app.workers if worker.group == _OPERATIONS]
-        await self._follow(set(started) - earlier_workers, show)
+        await self._show_progress_until_done(set(started) - earlier_workers, show)
 
-    async def _follow(self, workers: Collection[Worker[Any]], show: Callable[[Status], None]) -> None:
+    async def _show_progress_until_done(self, workers: Collection[Worker[Any]], show: Callable[[Status], None]) -> None:
         """Show the progress until these workers have ended. They go on if the plan is closed."""
         from hsmctl.screens.widgets.operation_strip import strip_lines
 
@@ -323,7 +342,10 @@ async def _wait_for_workers(workers: Collection[Worker[Any]]) -> None:
 
 
 async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
-    """Ask whether changes are allowed, unless they are: the ten minutes may have ended while a window was open."""
+    """Return whether changes are allowed, and ask the user first if they are not.
+
+    The ten minutes of an earlier permission may have ended while a window was open.
+    """
     from hsmctl.screens.widgets.allow_window import AllowWindow
 
     if not session.arming.armed:
@@ -331,7 +353,7 @@ async def changes_allowed(session: ContextSession, window: WaitWindow) -> bool:
     return session.arming.armed
 
 
-def _start(
+def _start_in_background(
     app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
 ) -> None:
     """Apply a change in the background, whatever screen is shown."""
@@ -341,16 +363,16 @@ def _start(
 async def _show_result(
     app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
 ) -> None:
-    """Show the result in a toast, unless it is still `awaited`."""
+    """Wait for the change; pass its result to `awaited`, or show a notification if nothing waits for it."""
     run = await change
     if awaited is None or awaited.cancelled():
-        _notify(app, run)
+        _notify_result(app, run)
     else:
         awaited.set_result(run)
     app.look_anew()
 
 
-def _notify(app: SessionApp, run: RunningChange) -> None:
+def _notify_result(app: SessionApp, run: RunningChange) -> None:
     result = "Done; x shows the result"
     if run.error is not None:
         result = capital(error_text(run.error))

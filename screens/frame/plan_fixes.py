@@ -1,4 +1,8 @@
-"""Find the commands that the failed checks of a plan suggest."""
+"""Finds the fixes that can be run from a plan's confirmation window.
+
+A failed safety check of a plan has a hint, which may contain a shell command. If the UI can run that command on top of
+the window, through a form or by resuming an operation, it becomes a `PlanFix`.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +25,15 @@ if TYPE_CHECKING:
 
 
 def plan_fixes(plans: Iterable[Plan], screen: DataScreen, verb: str) -> dict[str, PlanFix]:
-    """Return the fixes that can run while the plan stays open, by their text. It may import the command tree."""
+    """Return the fixes that can run while the plan stays open, by the text of their hint.
+
+    This may import all shell commands, so call it on a thread.
+
+    Args:
+        verb: The shell command that made the plans, such as `hsm add`.
+    """
     hints = {check.fix: plan for plan in plans for check in summarize_plan(plan).unmet}
-    return {hint: fix for hint, plan in hints.items() if (fix := _fix(fix_command(hint, plan), screen, verb))}
+    return {hint: fix for hint, plan in hints.items() if (fix := _runnable_fix(fix_command(hint, plan), screen, verb))}
 
 
 def fix_command(hint: str, plan: Plan) -> Command | None:
@@ -35,7 +45,8 @@ def fix_command(hint: str, plan: Plan) -> Command | None:
     return Command("key disable", *map(exact_uris(keys), keys), cluster=plan.cluster_id, options=options)
 
 
-def _fix(suggested: Command | None, screen: DataScreen, verb: str) -> PlanFix | None:
+def _runnable_fix(suggested: Command | None, screen: DataScreen, verb: str) -> PlanFix | None:
+    """Return a suggested shell command as a `PlanFix`; None if it cannot run on top of the plan."""
     if suggested is None:
         return None
     if suggested.repeats and suggested.verb == verb:  # by itself it is another change: it lacks what was typed

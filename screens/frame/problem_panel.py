@@ -1,4 +1,9 @@
-"""The panel of problems: a line for each, and below the selected one its effect and its keys."""
+"""The Problems panel: one row for each problem that `hsmctl status` reports.
+
+Below the selected row it shows an explanation and the keys that deal with the problem. The functions for columns and
+rows are public so that other tables of problems look the same. A problem has three texts: `says` is the full sentence,
+`summary` an optional replacement for it, and `brief` a few words. `Spans` are one line of styled text.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +26,10 @@ if TYPE_CHECKING:
     from hsmctl.status.rules.problem import Problem
 
 _ROOMY = 96
-"""Width from which times and keys are shown in full."""
+"""A terminal width; the column with the start time appears from 20 columns more than this."""
 _SHORTEST_TITLE = 16
 _CAUSE_LINES = 3
-"""So many lines are shown of a cause, even if the other problems then scroll out of sight."""
+"""The number of lines that an explanation may always take, even if other rows then scroll out of sight."""
 
 
 class ProblemPanel(Panel):
@@ -37,9 +42,11 @@ class ProblemPanel(Panel):
         of_several: bool,
         keys: Callable[[Problem, int], Spans] | None = None,
     ) -> None:
-        """Prepare the panel; with `of_several`, each problem names its cluster.
+        """Create the panel, hidden at first.
 
-        `keys` makes the last line of the explanation, if that is not always `problem_keys`.
+        Args:
+            of_several: Whether the problems belong to several clusters, so that each row names its own.
+            keys: Returns the last line of an explanation for a problem and a width; by default `problem_keys`.
         """
         self._now = now
         self._of_several = of_several
@@ -62,7 +69,10 @@ class ProblemPanel(Panel):
         )
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
-        """Say what the title leaves out and the effect, or else the next step; then the current step and the keys."""
+        """Return the lines below the selected problem.
+
+        They have the rest of its sentence and its effect, or else its next step, and then the line of keys.
+        """
         if self.is_attached and self.screen.has_class("-tall"):
             most_lines = 5
         elif self.table.counts[0] == 1:
@@ -84,7 +94,10 @@ class ProblemPanel(Panel):
 
 def whole_clauses(text: str, width: int, most_lines: int) -> str:
     """Leave out the last clauses of a text until it fits into so many lines. The first one always stays."""
-    while len(wrap_text(text, width)) > most_lines and (end := max(text.rfind(f"{mark} ") for mark in ";.")) > 0:
+    while (
+        len(wrap_text(text, width)) > most_lines
+        and (end := max(text.rfind(f"{punctuation} ") for punctuation in ";.")) > 0
+    ):
         text = text[:end] + "."
     return text
 
@@ -96,26 +109,26 @@ def _short_title(problem: Problem) -> str:
     return f"{subject}: {problem.brief}"
 
 
-def split_title(says: str, short_title: str, width: int) -> tuple[str, str]:
+def split_title(full_text: str, short_title: str, width: int) -> tuple[str, str]:
     """Return the clauses that fit beside a sign in a row of this width, and the rest of the sentence.
 
     If not even the first clause fits, the row has the `short_title`, and the rest is the whole sentence.
     """
-    says = sentence(says)
+    full_text = sentence(full_text)
     room = max(_SHORTEST_TITLE, width - 2)
-    if len(says) <= room:
-        return says, ""
-    says = says.removesuffix(".") + "."
-    end = max(says.rfind(f"{mark} ", 0, room + 2) for mark in ":;.")
+    if len(full_text) <= room:
+        return full_text, ""
+    full_text = full_text.removesuffix(".") + "."
+    end = max(full_text.rfind(f"{punctuation} ", 0, room + 2) for punctuation in ":;.")
     if end >= _SHORTEST_TITLE:
-        return says[:end], sentence(says[end + 2 :])
-    return short_title, says
+        return full_text[:end], sentence(full_text[end + 2 :])
+    return short_title, full_text
 
 
 def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: Sequence[TableColumn[Problem]]) -> None:
-    """Show problems. The cursor stays with one that has become better known, as when a check names the missing key.
+    """Fill the table, and move the cursor if the selected problem is gone.
 
-    After one that is solved, the worst is selected.
+    The cursor goes to the problem's successor, as when a check has named the missing key, or else to the worst problem.
     """
     selected = table.current
     old_identities = {problem.identity for problem in table.rows.items}
@@ -123,12 +136,13 @@ def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: S
     if selected is None or not table.is_selection_gone:
         return
     new_problems = [problem for problem in problems if problem.identity not in old_identities]
-    successors = [problem for problem in new_problems if _succeeds(problem, selected)]
+    successors = [problem for problem in new_problems if _is_successor(problem, selected)]
     if len(successors) != 1 or not table.select(successors[0].identity):
         table.select(table.rows.shown[0].identity)
 
 
-def _succeeds(problem: Problem, earlier: Problem) -> bool:
+def _is_successor(problem: Problem, earlier: Problem) -> bool:
+    """Return whether a new problem replaces an earlier one: by its repair, as its cause, or on the same HSMs."""
     if problem.remedy.repair and earlier.remedy.repair and problem.remedy.repair.title:
         return problem.remedy.repair.title == earlier.remedy.repair.title or problem.hsms == earlier.hsms
     is_its_cause = any(part.identity == earlier.identity for part in problem.consequences)
@@ -136,7 +150,7 @@ def _succeeds(problem: Problem, earlier: Problem) -> bool:
 
 
 def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
-    """Show the current step of a problem and the keys that deal with it; `opens` means that enter is one of them."""
+    """Return the line with a problem's current step and its keys; `opens` adds enter, if there is room."""
     from hsmctl.screens.frame.fix import problem_action
     from hsmctl.screens.widgets.repair_text import RUNNING
 
@@ -160,48 +174,49 @@ def problem_columns(
 ) -> tuple[TableColumn[Problem], ...]:
     """Return the columns for problems. A cluster's name is dimmed if the line above has the same."""
     same_cluster_as_above = {
-        problem.identity for above, problem in pairwise(problems) if _whose(above) == _whose(problem)
+        problem.identity for above, problem in pairwise(problems) if _origin_name(above) == _origin_name(problem)
     }
 
-    def origin(problem: Problem) -> Spans:
+    def draw_origin(problem: Problem) -> Spans:
         name_role = TextRole.MUTED if problem.identity in same_cluster_as_above else TextRole.STRONG
-        return sign(problem.mark), (f" {_whose(problem)}", name_role)
+        return sign(problem.mark), (f" {_origin_name(problem)}", name_role)
 
-    def what(problem: Problem) -> Spans:
+    def draw_title(problem: Problem) -> Spans:
         words, _ = split_title(problem.summary or problem.says, _short_title(problem), table.filling_width)
         if of_several:
             return ((words, TextRole.PLAIN),)
         return (sign(problem.mark), (f" {words}", TextRole.STRONG))
 
-    def since(problem: Problem) -> datetime | None:
+    def start_time(problem: Problem) -> datetime | None:
         return problem.sync_finding.since if problem.sync_finding else None
 
-    def began(problem: Problem) -> str:
-        if moment := since(problem):
+    def start_text(problem: Problem) -> str:
+        if moment := start_time(problem):
             return f"since {clock_time(now(), moment)} UTC"
         return ""
 
-    def lasts(problem: Problem) -> str:
-        if moment := since(problem):
+    def age_text(problem: Problem) -> str:
+        if moment := start_time(problem):
             return age(now(), moment)
         return ""
 
-    whose = TableColumn(heading=(), text=_whose, draw=origin, width=5, grows=True)
-    times: tuple[TableColumn[Problem], ...] = (
-        TableColumn(heading=(), text=began, role=TextRole.MUTED, width=15, grows=True, from_width=_ROOMY + 20),
-        TableColumn(heading=(), text=lasts, role=TextRole.MUTED, width=6, align_right=True),
+    origin_column = TableColumn(heading=(), text=_origin_name, draw=draw_origin, width=5, grows=True)
+    time_columns: tuple[TableColumn[Problem], ...] = (
+        TableColumn(heading=(), text=start_text, role=TextRole.MUTED, width=15, grows=True, from_width=_ROOMY + 20),
+        TableColumn(heading=(), text=age_text, role=TextRole.MUTED, width=6, align_right=True),
     )
-    text = TableColumn(heading=(), text=lambda problem: problem.says, draw=what, width=20, fills=True)
+    title_column = TableColumn(heading=(), text=lambda problem: problem.says, draw=draw_title, width=20, fills=True)
     columns = []
     if of_several:
-        columns.append(whose)
-    columns.append(text)
-    if any(map(since, problems)):
-        columns += times
+        columns.append(origin_column)
+    columns.append(title_column)
+    if any(map(start_time, problems)):
+        columns += time_columns
     return tuple(columns)
 
 
-def _whose(problem: Problem) -> str:
+def _origin_name(problem: Problem) -> str:
+    """Return what a problem belongs to: its cluster, its context and region, tokens, an operation, or AWS."""
     if problem.cluster:
         return cluster_name(problem.cluster)
     if problem.location:

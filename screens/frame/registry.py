@@ -1,4 +1,7 @@
-"""All screens by name. Each is imported when it is first needed."""
+"""Maps the name of each screen, as typed after `:`, to its class in `views/`.
+
+A class is imported only when it is first needed, which keeps the start of the UI fast.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,8 @@ _SCREENS = {
     "overview": "overview.screen.OverviewScreen",
     "fleet": "fleet.screen.FleetScreen",
 }
-"""Module and class. A command that several screens have leads to the first of them."""
+"""The module below `views` and the class, by screen name. The order matters: a command that several screens have leads
+to the first of them."""
 
 
 def screen_class(noun: str) -> Any:  # noqa: ANN401 - each screen has a constructor of its own

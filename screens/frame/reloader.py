@@ -1,4 +1,9 @@
-"""Decide when a screen shows new data, and when it reads its own data again."""
+"""Decides when a screen redraws from the shared data, and when it reads its own data again.
+
+Each `BaseScreen` has a `Reloader`, and calls `catch_up` every second and whenever the session publishes data. The
+screen's own data is read again when its interval has passed, when a serious new problem concerns the screen, or when
+the session's `epoch` has risen, which happens after every change.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +33,15 @@ class Reloader:
         self._was_denied = False
 
     def begin(self) -> None:
-        """Note that the screen makes its first reading."""
+        """Record that the screen has started its first read, and show the data that is already there."""
         self._note_load()
         self.catch_up()
 
     def come_back(self) -> None:
-        """Read again if one of the screen's problems has come or gone, or if it failed for anything but a PIN."""
+        """Reload a screen that is shown again, if its problems have changed or its last read failed.
+
+        A read that failed on a refused PIN or a blocked login is not repeated.
+        """
         screen = self._screen
         errors = screen.read_errors
         if screen.reloads_by_itself and self._problems() != self._problems_at_load:
@@ -52,7 +60,7 @@ class Reloader:
         if self._fleet_shown is not screen.fleet:
             self._fleet_shown = screen.fleet
             screen.update_data(screen.fleet)
-            self._has_new_alarm = screen.reloads_by_itself and not self._alarms() <= self._alarms_at_load
+            self._has_new_alarm = screen.reloads_by_itself and not self._serious_problem_ids() <= self._alarms_at_load
         self._notice_denial()
         now = screen.session.connection.clock.now()
         something_changed = self._epoch != screen.session.epoch
@@ -61,11 +69,12 @@ class Reloader:
             screen.reload()
 
     def _note_load(self) -> None:
+        """Remember the epoch, time and problems at the start of a read, to compare with later."""
         session = self._screen.session
         self._epoch = session.epoch
         self._loaded_at = session.connection.clock.now()
         self._problems_at_load = self._problems()
-        self._alarms_at_load = self._alarms()
+        self._alarms_at_load = self._serious_problem_ids()
         self._has_new_alarm = False
 
     def _notice_denial(self) -> None:
@@ -75,13 +84,16 @@ class Reloader:
             self._was_denied = is_denied
             self._screen.hsmctl_app.look()
 
-    def _alarms(self) -> set[Hashable]:
-        """Return the failures and findings of the screen's subject; rows from before them may have a wrong tick."""
+    def _serious_problem_ids(self) -> set[Hashable]:
+        """Return the identities of the failures and sync findings that concern the screen.
+
+        Rows that were read before such a problem appeared may wrongly look healthy.
+        """
         problems = self._screen.subject_problems()
         return {problem.identity for problem in problems if problem.sync_finding or problem.mark is Mark.BAD}
 
     def _problems(self) -> set[Hashable]:
-        """Return the problems that lead to this screen. With another sentence, one has another cause or extent."""
+        """Return the problems whose details are on this screen. A changed message counts as a new problem."""
         screen = self._screen
         return {
             (problem.identity, problem.says)

@@ -1,4 +1,8 @@
-"""What a screen reads for each of its rows, in the background: a slow answer delays only its own row."""
+"""Reads data separately for each row of a screen's table, so that a slow answer delays only its own row.
+
+This suits rows such as hosts or tokens, each of which must be asked by itself. The screen is redrawn after every
+answer. `own_data.py` is the counterpart for a screen that makes a single read.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ Data = TypeVar("Data")
 
 
 class RowData(Generic[Data]):
-    """The last answer for each row; it stays until the next one arrives."""
+    """The last result or error for each row, by the row's identity; it stays until the next one arrives."""
 
     def __init__(self, screen: DataScreen) -> None:
         self._screen = screen
@@ -25,7 +29,7 @@ class RowData(Generic[Data]):
         self.awaited: set[Hashable] = set()
         self.at: datetime | None = None
         """When the last answer arrived."""
-        self._again: dict[Hashable, Callable[[], Awaitable[Data]]] = {}
+        self._queued_reads: dict[Hashable, Callable[[], Awaitable[Data]]] = {}
 
     @property
     def errors(self) -> list[HsmctlError]:
@@ -33,9 +37,9 @@ class RowData(Generic[Data]):
         return [outcome.error for outcome in self.outcomes.values() if isinstance(outcome, Failed)]
 
     def read(self, row: Hashable, ask: Callable[[], Awaitable[Data]]) -> None:
-        """Begin to read a row. If it is being read, that answer may be outdated, so it is read once more."""
+        """Start `ask` for a row. If a read of that row is running, `ask` follows it, as that one may be outdated."""
         if row in self.awaited:
-            self._again[row] = ask
+            self._queued_reads[row] = ask
             return
         self.awaited.add(row)
         # The worker is the app's, so that the screen is not busy: its commands need not wait for a slow row.
@@ -54,7 +58,7 @@ class RowData(Generic[Data]):
             self.outcomes[row] = Failed(error)
         finally:
             self.awaited.discard(row)
-            ask_again = self._again.pop(row, None)
+            ask_again = self._queued_reads.pop(row, None)
         self.at = screen.session.connection.clock.now()
         if not screen.is_attached:  # the context was switched
             return

@@ -1,4 +1,8 @@
-"""The `/` line of a screen, and the count of the rows that it keeps."""
+"""Controls the `/` line, in which the user types a filter for the screen's table.
+
+Each `BaseScreen` has one `RowFilter`. It mounts and removes the `FilterLine` widget, passes the query to the screen,
+and shows how many rows match. The table does the matching.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""What the header, the tabs and the key line of a screen say."""
+"""Fills the bars around a screen's body: the header, the tabs, running operations and the line of keys.
+
+The header has breadcrumbs on the left, and on the right the number of problems, whether changes are allowed, and the
+age of the data. Each piece is a `Part`: styled text with the command that a click on it runs. `BaseScreen` calls
+`ScreenBars.update` every second and after new data.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +44,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.operation_strip import OperationStrip
     from hsmctl.screens.widgets.tabs import ViewTabs
 
-_ROOMY = 100
+_WIDE_HEADER_WIDTH = 100
 """Width from which region and account are shown."""
 _ALWAYS_SHOWN = (ACTIONS, LINE, HELP)
 """The end of every key line."""
@@ -70,9 +75,9 @@ class ScreenBars:
     def update(self) -> None:
         """Show the screen's place and state, the worst problem of each tab, and the keys that can be used now."""
         screen = self._screen
-        roomy = screen.app.size.width >= _ROOMY
+        roomy = screen.app.size.width >= _WIDE_HEADER_WIDTH
         self._header.set_class(screen.session.connection.context.protect, "-protected")
-        self._header.show(tuple(_path(screen, roomy=roomy)), tuple(_state(screen, roomy=roomy)))
+        self._header.show(tuple(_breadcrumb_parts(screen, roomy=roomy)), tuple(_status_parts(screen, roomy=roomy)))
         if self._tabs:
             self._tabs.mark(_tab_marks(screen))
         usable = [
@@ -104,22 +109,22 @@ class ScreenBars:
 
 def _tabs_of(screen: DataScreen) -> Sequence[UiCommand]:
     """Return the tabs. Those that need a cluster are left out where the screen cannot have one."""
-    of_lone_token = screen.token is not None and not screen.token.entry.cluster
-    if of_lone_token or screen.noun == TOKENS.name or not screen.session.uses_aws:
+    is_token_without_cluster = screen.token is not None and not screen.token.entry.cluster
+    if is_token_without_cluster or screen.noun == TOKENS.name or not screen.session.uses_aws:
         return TOKEN_TABS
     return TABS
 
 
 def _tab_marks(screen: DataScreen) -> dict[str, Mark]:
     """Return the signs of the tabs that have a problem, by their names, worst first."""
-    known = KnownProblems(screen.cluster_problems())
-    if not known.problems:  # the first frame imports no rules
+    known_problems = KnownProblems(screen.cluster_problems())
+    if not known_problems.problems:  # the first frame imports no rules
         return {}
     from hsmctl.screens.state.signs import area_subject, sign_of
 
     marks: dict[str, Mark] = {}
-    for noun in dict.fromkeys(map(screen_of_problem, known.problems)):
-        marks.setdefault(_tab_of(noun), sign_of(area_subject(noun), known))
+    for noun in dict.fromkeys(map(screen_of_problem, known_problems.problems)):
+        marks.setdefault(_tab_of(noun), sign_of(area_subject(noun), known_problems))
     return marks
 
 
@@ -130,7 +135,7 @@ def _tab_of(noun: str) -> str:
     return noun
 
 
-def _path(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
+def _breadcrumb_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     """Yield the left side of the header: context, account, region, cluster and screen."""
     session = screen.session
     lab_chip = " LAB " if session.connection.context.environment is ContextKind.LAB else ""
@@ -151,12 +156,12 @@ def _path(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     yield Part(((last_name, TextRole.STRONG),), last_command)
 
 
-def _state(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
+def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     """Yield the right side of the header: problems, regions, operations, mode and the age of the data."""
     app = screen.hsmctl_app
     session = screen.session
     sessions = app.sessions
-    if problem_count := _problem_count(sessions):
+    if problem_count := _problem_summary(sessions):
         yield Part(problem_count, ATTENTION)
     if sessions.many and sessions.read < sessions.total:
         yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
@@ -183,8 +188,11 @@ def _state(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
         yield Part(((data_age, TextRole.MUTED),), REFRESH, is_optional=True)
 
 
-def _problem_count(sessions: SessionGroup) -> Spans:
-    """Count the problems; there are none only when every source has answered."""
+def _problem_summary(sessions: SessionGroup) -> Spans:
+    """Return the header's summary: the number of problems, or else what has not been checked yet.
+
+    It says "no problems" only when every source has answered.
+    """
     if sessions.problems:
         return _overall_state(sessions, "no problems")
     if not sessions.uses_aws:
@@ -208,11 +216,11 @@ def _overall_state(sessions: SessionGroup, healthy_words: str) -> Spans:
     """Return the sign of all that is shown, with the number of problems or else these words."""
     from hsmctl.screens.state.signs import everything, sign_of
 
-    known = sessions.known_problems
-    mark = sign_of(everything, known)
-    if known.problems:
-        return sign(mark), (f" {counted(len(known.problems), 'problem')}", role(mark))
-    if known.is_old:
+    known_problems = sessions.known_problems
+    mark = sign_of(everything, known_problems)
+    if known_problems.problems:
+        return sign(mark), (f" {counted(len(known_problems.problems), 'problem')}", role(mark))
+    if known_problems.is_old:
         return sign(mark), (" outdated", TextRole.MUTED)
     return sign(mark), (f" {healthy_words}", TextRole.PLAIN)
 

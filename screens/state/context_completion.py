@@ -85,6 +85,7 @@ def _has_crypto_user(context: Context) -> bool:
 
 
 def _needs_copy(context: Context) -> bool:
+    """Return whether the settings must go into a new context, because this one is read-only or has no name."""
     return context.read_only or not context.name
 
 
@@ -134,9 +135,7 @@ def _added_settings(typed: dict[str, str]) -> dict[str, Any]:
     if "password" in typed:
         kind, _, place = typed["password"].partition(":")
         if kind not in _SOURCE_KINDS or not place:
-            raise UsageError(
-                "Password in", "it names a place, and is not the password", f"write {_SOURCE_KINDS_TEXT}"
-            )
+            raise UsageError("Password in", "it names a place, and is not the password", f"write {_SOURCE_KINDS_TEXT}")
         added["password"] = typed_value(parse_key("password"), typed["password"])
     if "host" in typed:
         added["clients"] = [client_entry(typed["host"], typed["source"], sudo=bool(typed["sudo"]))]

@@ -1,4 +1,9 @@
-"""Notices when a repair has ended. Its problem is then no longer listed, so the last list is kept here."""
+"""Detects the end of a repair, so that the screens can show its outcome.
+
+A `Repair` is the list of steps that `status` attaches to a problem with keys or HSMs, such as: place a hold, replace
+the HSM, check again, release the hold. Once the repair has worked, the problem and its list vanish from the status.
+`KnownFacts` therefore passes every new status to `WatchedRepairs`, which remembers the last list.
+"""
 
 from __future__ import annotations
 
@@ -13,31 +18,36 @@ from hsmctl.sync.rules.situation import Situation
 
 
 class _OpenRepair(NamedTuple):
+    """A repair under way, with the name of what its problem is about and when the UI first saw it."""
+
     about: str
     repair: Repair
     first_seen: datetime
 
 
 class WatchedRepairs:
-    """Follows the repair of each cluster's worst problem, from its alarm to its end."""
+    """Follows the repair of each cluster's worst problem, from its first appearance to its end."""
 
     def __init__(self) -> None:
         self.finished: dict[str, FinishedRepair] = {}
         """By cluster id."""
         self._open: dict[str, _OpenRepair] = {}
-        self._of_holds: dict[str, Repair] = {}
+        self._repairs_awaiting_release: dict[str, Repair] = {}
 
     def continue_list(self, problem: Problem) -> Problem:
-        """Return the problem; a hold that is all that is left of a repair gets that repair's list."""
-        if problem.cause is Cause.HELD and (repair := self._of_holds.get(problem.identity.cluster)):
+        """Return the problem; if it is a hold that remains from a repair, attach that repair's steps."""
+        if problem.cause is Cause.HELD and (repair := self._repairs_awaiting_release.get(problem.identity.cluster)):
             return replace(problem, remedy=replace(problem.remedy, repair=repair))
         return problem
 
     def watch(self, status: ClusterStatus, now: datetime) -> None:
-        """Follow a cluster's repair. None counts as finished while keys differ or an HSM has failed."""
+        """Update a cluster's repair from a new status.
+
+        None counts as finished while keys differ or an HSM has failed.
+        """
         cluster_id = status.cluster.cluster_id
         watched = self._open.get(cluster_id)
-        self._of_holds.pop(cluster_id, None)
+        self._repairs_awaiting_release.pop(cluster_id, None)
         problems = [problem for problem in status.problems if problem.topic in (StatusTopic.KEYS, StatusTopic.HSM)]
         for problem in problems:
             if problem.remedy.repair and problem.remedy.repair.title:
@@ -51,15 +61,15 @@ class WatchedRepairs:
         if watched is None or status.facts is None or any(problem.about == watched.about for problem in problems):
             return
         hold = next((problem.remedy.repair for problem in status.problems if problem.cause is Cause.HELD), None)
-        self._end(watched, status.facts.situation, hold, now)
+        self._end_repair(watched, status.facts.situation, hold, now)
 
-    def _end(self, watched: _OpenRepair, situation: Situation, hold: Repair | None, now: datetime) -> None:
+    def _end_repair(self, watched: _OpenRepair, situation: Situation, hold: Repair | None, now: datetime) -> None:
         """End a repair whose problem is no longer listed, unless its hold or its last check is left."""
         cluster_id = situation.cluster.cluster_id
         began = watched.repair.began or watched.first_seen
         if finished := finish_repair(watched.repair, situation, began, now):
             if hold and (remainder := awaiting_release(watched.repair, finished, hold.due)):
-                self._of_holds[cluster_id] = remainder
+                self._repairs_awaiting_release[cluster_id] = remainder
                 return
             self.finished[cluster_id] = finished
         if finished or not watched.repair.is_hsm_removed(situation):  # a dismissed problem was not repaired

@@ -1,4 +1,10 @@
-"""A command's texts as its form and its plan show them: with fields and keys in the place of options and settings."""
+"""Rewords a shell command's errors, advice and help for its form or plan window in the UI.
+
+Those texts are written for the shell, as in "add --force" or "run hsmctl config set …". In a window they should name a
+field or a key instead, as in 'tick "Force"' or "press ^s". A text is a string whose parts (`parts_of`) may be `Advice`
+objects such as a `Command`; these are reworded by their structure, and plain parts by a regular expression. A
+*repeated* command is advice to run the same command again with further options.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +38,9 @@ from hsmctl.base.settings import Context
 _TO_NEW_CLIENT = "press esc, then @ and +"
 _TO_SETTINGS = "press ^s"
 _OPTION = re.compile(r"(?:\b(add|use|give|omit|leave out) )?(?<![\w-])(--[a-z][a-z-]*)(?: ([^\s,;-][^\s,;]*))?")
+"""Matches an option in a sentence. Its groups are the verb before it, the option, and the word after it."""
 _COMMAND_LINE = re.compile(r"\b(?:hsmctl|aws|cloudhsm-cli|openssl|configure-\w+) [^;,:]*$")
+"""Matches a text that ends inside a command line, whose options must stay as they are."""
 _PLACEHOLDER = re.compile(r"[A-Z_]{2,}\.?")
 _UI_COMMANDS = {"--break-glass": ":arm", "--context": ":context", "--region": ":region", "--lab": ":context lab"}
 """The options that no form has, with the command of the UI that does the same."""
@@ -45,11 +53,11 @@ class WindowWording:
     verb: str = ""
     """The command, such as `hsm add`."""
     fields: Sequence[Field] = ()
-    """Those of its form."""
+    """The fields that the command's form shows."""
     options: Sequence[Field] = ()
     """The fields for all its options, also those that the form leaves out."""
     settings: Sequence[Command] = ()
-    """The `config set` commands that ^s can do."""
+    """The `config set` commands that the window can carry out on ctrl+s."""
     is_plan: bool = False
     """Whether the text stands in a plan, from which escape leads to the form."""
     context: Context | None = None
@@ -57,18 +65,23 @@ class WindowWording:
     cluster_id: str = ""
 
     def reword(self, text: str, *, is_advice: bool = False, waiver: str | None = None) -> str:
-        """Return the text for the window.
+        """Return the text as the window shows it.
 
-        With `is_advice`, an option at the beginning of a clause is an instruction. `waiver` is the option for which
-        the window asks for a reason.
+        Args:
+            is_advice: Whether an option at the start of a clause is an instruction to set it.
+            waiver: The option that overrides a failed check; the window asks for a reason instead of it.
         """
         reworded = ""
         for part in parts_of(text):
-            setters = self._fields_set_by(part)
-            if setters and not self.is_plan and all(_title(field) in reworded for field in setters):
+            equivalent_fields = self._fields_set_by(part)
+            if (
+                equivalent_fields
+                and not self.is_plan
+                and all(_quoted_label(field) in reworded for field in equivalent_fields)
+            ):
                 reworded = reworded.rsplit(", or ", 1)[0]  # the setting was another way to the same field
-            elif setters:
-                reworded += self._in_form(map(_instruction, setters))
+            elif equivalent_fields:
+                reworded += self._join_form_instructions(map(_instruction, equivalent_fields))
             else:
                 reworded += self._reword_part(part, is_advice=is_advice, waiver=waiver)
         return reworded
@@ -100,14 +113,14 @@ class WindowWording:
         if not isinstance(part, Advice):
             return _OPTION.sub(partial(self._reword_option, is_advice=is_advice), part)
         if isinstance(part, Command) and part.verb == SET:
-            return self._way_to_settings(part)
+            return self._settings_instruction(part)
         if isinstance(part, Command) and self._is_repeated(part):
-            return self._way_to_repeat(part, waiver)
+            return self._repeat_instruction(part, waiver)
         if self.context:
             return for_shell(part, self.context, self.cluster_id)
         return for_cluster(part, self.cluster_id)
 
-    def _way_to_settings(self, command: Command) -> str:
+    def _settings_instruction(self, command: Command) -> str:
         if adds_client_host(command):
             return _TO_NEW_CLIENT
         if command in self.settings:
@@ -117,8 +130,8 @@ class WindowWording:
     def _is_repeated(self, command: Command) -> bool:
         return command.repeats and command.verb == self.verb
 
-    def _way_to_repeat(self, command: Command, waiver: str | None) -> str:
-        """Return how to add the options of a repeated command to what was typed, which the command itself lacks."""
+    def _repeat_instruction(self, command: Command, waiver: str | None) -> str:
+        """Return how to add a repeated command's options in the form, which keeps the values typed so far."""
         options = _added_options(command)
         if waiver and waiver in options:
             return waive(waiver).in_window
@@ -132,15 +145,16 @@ class WindowWording:
                 instructions.append(f"{_instruction(field)} with {' '.join(values)}")
             else:
                 instructions.append(_instruction(field))
-        return self._in_form(instructions or ["try again"])
+        return self._join_form_instructions(instructions or ["try again"])
 
-    def _in_form(self, instructions: Iterable[str]) -> str:
+    def _join_form_instructions(self, instructions: Iterable[str]) -> str:
+        """Join instructions for the form; in a plan's window, begin with the key that leads back to it."""
         if self.is_plan:
             return " and ".join(("press esc", *instructions))
         return " and ".join(instructions)
 
     def _field_of(self, option: str) -> Field | None:
-        """Return the field of an option. One that the form lacks is added to it unfolded."""
+        """Return the field of an option. One that the form lacks will be added outside "Advanced"."""
         added_fields = (replace(field, rare=False) for field in self.options)
         return next((field for field in (*self.fields, *added_fields) if option in field.spellings), None)
 
@@ -164,13 +178,13 @@ class WindowWording:
         if _PLACEHOLDER.fullmatch(word) and word not in field.choices:
             word = ""
         if verb in ("omit", "leave out"):
-            return joined(" ", ("clear", _title(field), word))
-        before = match.string[: match.start()]
-        begins_advice = is_advice and (not before or before.endswith((", or ", "; or ", ": ")))
+            return joined(" ", ("clear", _quoted_label(field), word))
+        preceding_text = match.string[: match.start()]
+        begins_advice = is_advice and (not preceding_text or preceding_text.endswith((", or ", "; or ", ": ")))
         if not (verb or begins_advice):
-            return joined(" ", (_title(field), word))
+            return joined(" ", (_quoted_label(field), word))
         if word in field.choices or (word and not word.isalpha()):
-            return f"set {_title(field)} to {word}"
+            return f"set {_quoted_label(field)} to {word}"
         return joined(" ", (_instruction(field), word))
 
 
@@ -200,8 +214,8 @@ def _is_in_command_line(option: re.Match[str]) -> bool:
 def _instruction(field: Field) -> str:
     verb = "tick" if field.kind is FieldKind.FLAG else "fill in"
     where = " under Advanced" if field.rare else ""
-    return f"{verb} {_title(field)}{where}"
+    return f"{verb} {_quoted_label(field)}{where}"
 
 
-def _title(field: Field) -> str:
+def _quoted_label(field: Field) -> str:
     return f'"{field.label}"'
