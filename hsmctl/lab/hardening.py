@@ -119,6 +119,8 @@ def _issue_certificate(
     )
     builder = builder.not_valid_before(start).not_valid_after(start + (_CLIENT_LIFE if ca else _CA_LIFE))
     builder = builder.add_extension(x509.BasicConstraints(ca=ca is None, path_length=None), critical=True)
+    # `openssl req -x509 -CA` refuses an issuer without a key identifier.
+    builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     return builder.sign(ca_key, SHA256())
 
 
