@@ -38,7 +38,7 @@ NOT_NEEDED = {
     r"^(client add|hsm|cluster scale|mtls enforce) [^[|]*\| AwsNetwork.read.*silently": (
         "no network can be read in the ordinary world, and the plan says so"
     ),
-    r"^hsm remove .*\| AwsNetwork.read\(Vpcs id\).*silently.*; checked for app1": "the path is shown open without it",
+    r"^hsm remove .*\| AwsNetwork.read\(Vpcs id\).*silently.*✓ 8 safety": "the path is proved open without it",
     r"^hsm remove .*\(NetworkInterfaces id\) #1: .*silently.*_fulfil": "it is started early; a removal reads it again",
     r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*_await_counts": "it then waits for the count of every HSM",
     r"^client add .*silently.*mtls_policy._read": "a new host often cannot read it; the last step tests its connection",
