@@ -1,4 +1,9 @@
-"""Names and values that describe a cluster, an HSM or an error in full."""
+"""Builds the text of detail panes: sections of facts, findings, errors, and descriptions of clusters and HSMs.
+
+A `Fact` is a (name, value) pair, and a `Problem` is one line of `hsmctl status`. Results are lines of `Spans`, tuples
+of (text, style role) pairs. Where a function takes `runnable`, that callback adds the context's options to the commands
+in a text, so that they work in a shell.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ _NAME_WIDTH = 12
 
 
 def section(title: str, facts: Iterable[Fact], width: int) -> list[Spans]:
-    """Show facts below a heading, then an empty line; nothing if no fact has a value."""
+    """Return facts below a heading, followed by an empty line; nothing if no fact has a value."""
     lines = fact_lines(((_pad_name(name), value) for name, value in facts), width)
     if not lines:
         return []
@@ -45,12 +50,18 @@ def _pad_name(name: str) -> str:
 
 
 def muted_lines(text: str, width: int, margin: int = 1) -> list[Spans]:
-    """Show a remark, wrapped to this width."""
+    """Return a dimmed remark, indented by `margin` and wrapped to this width."""
     return list(wrap_spans(((" " * margin, TextRole.PLAIN), (text, TextRole.MUTED)), width))
 
 
 def finding_lines(mark: Mark, title: str, says: str, width: int, *, fix: str = "", note: str = "") -> list[Spans]:
-    """Show a finding as a block: what is wrong, why it matters, and what `f` does about it."""
+    """Return a finding as a block, tinted if it is a failure or a warning.
+
+    Args:
+        title: What is wrong.
+        says: Why it matters, or what to do.
+        fix: The label of the `f` key, which runs the fix; empty if there is none.
+    """
     lines = [*wrap_spans((sign(mark), SPACE, (title, TextRole.STRONG)), width - 3)]
     if says:
         lines += wrap_spans((("  ", TextRole.PLAIN), (says, TextRole.PLAIN)), width - 3)
@@ -65,7 +76,7 @@ def finding_lines(mark: Mark, title: str, says: str, width: int, *, fix: str = "
 
 
 def command_lines(commands: Iterable[str], width: int) -> list[Spans]:
-    """Show the section with the next steps; nothing if there is none."""
+    """Return a "Next" section with these commands; nothing if all are empty."""
     lines: list[Spans] = []
     for command in filter(None, commands):
         lines += wrap_spans((SPACE, (command, TextRole.ACCENT)), width)
@@ -75,7 +86,7 @@ def command_lines(commands: Iterable[str], width: int) -> list[Spans]:
 
 
 def marked(parts: Iterable[tuple[Mark, str]]) -> Spans:
-    """Show several signs with their words in one line."""
+    """Return one line with several status symbols, each followed by its text."""
     return tuple(span for mark, words in parts for span in (SPACE, sign(mark), (f" {words}  ", TextRole.PLAIN)))
 
 
@@ -95,7 +106,7 @@ def cluster_facts(cluster: Cluster) -> Iterable[Fact]:
     else:
         yield "Backup retention", ""
     yield "Created from", cluster.source_backup_id or ""
-    yield "Certificates", _certificates(cluster.certificates)
+    yield "Certificates", _certificate_names(cluster.certificates)
     yield "Tags", ", ".join(f"{name}={value}" for name, value in sorted(cluster.tags.items()))
 
 
@@ -112,7 +123,7 @@ def hsm_facts(hsm: Hsm) -> Iterable[Fact]:
 
 
 def error_details(error: HsmctlError, runnable: Callable[[str], str]) -> tuple[str, Sequence[Spans]]:
-    """Return an error in full: what failed, why, and the next step, which `runnable` completes."""
+    """Return the title and the lines of an error's window: what failed, why, and the next step."""
     lines = [((error.what, TextRole.STRONG),), ((error.why, TextRole.PLAIN),), (("", TextRole.PLAIN),)]
     return "error", [
         *lines,
@@ -121,7 +132,7 @@ def error_details(error: HsmctlError, runnable: Callable[[str], str]) -> tuple[s
 
 
 def error_lines(error: HsmctlError, width: int, runnable: Callable[[str], str]) -> list[Spans]:
-    """Show an error in an empty table: what failed, why, and the next step, which `runnable` completes."""
+    """Return the text that an empty table shows after an error: what failed, why, and the next step."""
     hint = wrap_text(runnable(error_hint(error)), max(20, width - 4))
     return [
         *note_lines(sign(Mark.UNREADABLE), str(error), width - 1),
@@ -160,7 +171,7 @@ def cluster_title(cluster: Cluster) -> str:
     return f"{name} · {cluster.cluster_id}"
 
 
-def _certificates(certificates: Certificates) -> str:
+def _certificate_names(certificates: Certificates) -> str:
     documents = {
         "signing request": certificates.csr,
         "HSM": certificates.hsm,

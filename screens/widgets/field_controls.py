@@ -1,4 +1,8 @@
-"""The inputs of forms: radio buttons and check boxes that differ by shape and not by colour alone."""
+"""The radio buttons and check boxes of forms. Their states differ by shape, not by colour alone.
+
+`FieldList` makes a `Choice` for a field with a few fixed values and a `Check` for a flag. They subclass Textual's
+`RadioSet` and `Checkbox`. A `Choice` has a fixed pool of buttons, which it relabels when its options change.
+"""
 
 from __future__ import annotations
 
@@ -12,23 +16,25 @@ from textual.message import Message
 from textual.widgets import Checkbox, RadioButton, RadioSet
 
 MOST_CHOICES = 7
-"""With more choices, a field is a text with a list to pick from."""
+"""The most options shown as radio buttons. A field with more is a text input with a list to pick from."""
 
 
 class Option(NamedTuple):
-    """One choice."""
+    """One option of a `Choice`."""
 
     value: str
     name: str
+    """The label that is shown for `value`."""
     meaning: str = ""
+    """A dimmed explanation beside the label."""
     default: bool = False
 
 
 class Radio(RadioButton):
-    """One button of a choice."""
+    """One radio button of a `Choice`."""
 
     def render(self) -> Content:
-        """A full circle, the cursor or an empty circle, and the label."""
+        """Draw the label after a full circle (selected), an arrow (under the cursor) or an empty circle."""
         if self.value:
             return Content.assemble(("●", ".role--heading"), " ", self.label)
         if self.has_class("-cursor"):
@@ -36,30 +42,31 @@ class Radio(RadioButton):
         return Content.assemble(("○", ".role--muted"), " ", self.label)
 
     def get_content_width(self, *_: object) -> int:
-        """The width of the circle and the label."""
+        """Return the width of the circle and the label."""
         return self.label.cell_length + 2
 
 
 class Check(Checkbox):
-    """A flag; space sets it."""
+    """A check box, toggled with the space bar or the left and right keys."""
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("left,right", "toggle_button", "change", show=False)]
 
     def render(self) -> Content:
-        """A box, and the label."""
+        """Draw `[x]` or `[ ]`, and the label."""
         if self.value:
             return Content.assemble(("[x]", ".role--heading"), " ", self.label)
         return Content.assemble(("[ ]", ".role--muted"), " ", self.label)
 
     def get_content_height(self, _: object, __: object, width: int) -> int:
-        """The number of lines of the wrapped label."""
+        """Return the number of lines of the wrapped label."""
         return self.render().get_height(self.styles.get_rules(), width)
 
 
 class Choice(RadioSet):
-    """A few choices, all visible. Left and right choose at once; a letter chooses the next that begins with it.
+    """A few options, all visible. Left and right select at once, and a letter selects by initial.
 
-    In a column, up and down move a cursor and space or enter choose, so that passing through changes nothing.
+    If the options are stacked, up and down only move a cursor, and space or Enter selects. Moving through the form thus
+    changes nothing.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -98,7 +105,7 @@ class Choice(RadioSet):
         return True
 
     def take(self) -> None:
-        """Choose what the cursor is on."""
+        """Select the option under the cursor."""
         if self._under_cursor != self.value:
             self.choose(self._under_cursor)
 
@@ -113,14 +120,14 @@ class Choice(RadioSet):
             self._draw()
 
     def offer(self, options: Sequence[Option], value: str) -> None:
-        """Show other choices."""
+        """Replace the options and the selected value, without posting `Chosen`."""
         if (self.options, self.value) != (tuple(options), value):
             self.options = tuple(options)
             self.value = value
             self._draw()
 
     def choose(self, value: str) -> None:
-        """Take a choice, as the user does."""
+        """Select a value as the user would, and post `Chosen`."""
         self._cursor = None
         self.value = value
         self._draw()
@@ -166,7 +173,7 @@ class Choice(RadioSet):
 
     @property
     def _following(self) -> Sequence[Option]:
-        """All choices, beginning after the current one."""
+        """All options, rotated so that the current one comes last."""
         after = next((number for number, option in enumerate(self.options, 1) if option.value == self.value), 0)
         return *self.options[after:], *self.options[:after]
 
@@ -187,11 +194,11 @@ class Choice(RadioSet):
 
     def _draw(self) -> None:
         options = self.options
-        across = self._fit_in_one_line()
+        is_horizontal = self._fit_in_one_line()
         margin = 0
-        if not across:
+        if not is_horizontal:
             margin = max(len(option.name) for option in options) + 2
-        self.set_class(across, "-across")
+        self.set_class(is_horizontal, "-across")
         with self.prevent(RadioButton.Changed):
             for index, button in enumerate(self._buttons):
                 button.display = index < len(options)

@@ -1,4 +1,9 @@
-"""The fields of a form: a label and an input for each, the rare ones folded under Advanced."""
+"""The fields of a form: a label and an input for each, with the rarely used ones collapsed under Advanced.
+
+`FormWindow` embeds a `FieldList`. A `Form` describes a command's options as `Field`s, and a `Layout` is a function that
+returns the form for the current values, because one answer can reveal, hide or change other fields. After each edit,
+the layout is applied again until the form stops changing.
+"""
 
 from __future__ import annotations
 
@@ -30,11 +35,11 @@ Control = Picker | Choice | Check
 _LABEL_WIDTH = 12
 """Smallest width of the labels."""
 _SETTLING_ROUNDS = 5
-"""How often the layout is asked after a change, because what it changes may change further fields."""
+"""The most times that the layout is applied after an edit; one change can cause further ones."""
 
 
 class FieldList(VerticalGroup):
-    """The fields. The screen needs the roles as component classes, and window.tcss."""
+    """The form's inputs. Its screen must load window.tcss and declare the text roles as component classes."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("tab", "complete", "complete, or next field", show=False, priority=True),
@@ -55,14 +60,19 @@ class FieldList(VerticalGroup):
         """Enter was pressed in the last field."""
 
     def __init__(self, layout: Layout, known: FieldValues, typed: FieldValues) -> None:
-        """`known` and `typed` are the first values; the layout decides which of them are shown."""
+        """Create the inputs. The layout decides which fields are shown.
+
+        Args:
+            known: The values that the screen supplies, such as the selected cluster.
+            typed: The values that the user typed on the command line or in an earlier try. They take precedence.
+        """
         super().__init__()
         self._arrange = layout
         self._known = known
-        given = {**known, **typed}
-        self.form = settled(layout, given)
+        initial_values = {**known, **typed}
+        self.form = settled(layout, initial_values)
         fields = self.form.fields
-        self.controls = {field.name: _control(field, given.get(field.name)) for field in fields}
+        self.controls = {field.name: _make_control(field, initial_values.get(field.name)) for field in fields}
         self._labels = {field.name: Static(_label(field), classes="label") for field in fields}
         self._notes = {field.name: Static(classes="note") for field in fields}
         self._rows = {field.name: self._row(field) for field in fields}
@@ -73,10 +83,9 @@ class FieldList(VerticalGroup):
 
     @property
     def entered(self) -> FieldValues:
-        """What the fields that are shown hold, to open the form with again.
+        """The values of the visible fields, with which the form can be reopened.
 
-        Raises:
-            UsageError: a quotation mark is not closed.
+        Raises UsageError if a quotation mark is not closed.
         """
         return {field.name: _values(field, self.controls[field.name]) or ("",) for field in self.form.shown}
 
@@ -91,7 +100,7 @@ class FieldList(VerticalGroup):
 
     @property
     def edited(self) -> bool:
-        """Whether any value differs from the first."""
+        """Whether any input differs from its initial value."""
         return self.texts != self._first_texts
 
     @property
@@ -107,7 +116,7 @@ class FieldList(VerticalGroup):
 
     @property
     def keys(self) -> Sequence[str]:
-        """The keys of the field with the cursor, each with what it does."""
+        """The keyboard hints for the focused field, for the window's border."""
         control = self.screen.focused
         if isinstance(control, Check):
             return "↑↓ move", "space tick"
@@ -122,14 +131,14 @@ class FieldList(VerticalGroup):
         return "↑↓ move", "→ list"
 
     def compose(self) -> ComposeResult:
-        """The usual fields, then the rare ones."""
+        """Yield the common fields, then the Advanced section with the rare ones."""
         self._show_rows()
         yield from (row for name, row in self._rows.items() if name not in self._rare)
         if self._rare:
             yield self._fold
 
     def on_mount(self) -> None:
-        """Show what there is to say about the first values."""
+        """Show the notes and errors for the initial values."""
         self._update_notes()
 
     def focus_missing(self) -> bool:
@@ -147,7 +156,10 @@ class FieldList(VerticalGroup):
         self._follow_layout()
 
     def check_action(self, action: str, _: tuple[object, ...]) -> bool:
-        """Leave enter to Advanced, and escape to the window unless a list was opened."""
+        """Enable Escape only while the user has opened a list, and Enter only in a field.
+
+        Otherwise Escape must reach the window, and Enter the Advanced section.
+        """
         focused = self.screen.focused
         if action == "close_list":
             return isinstance(focused, Picker) and focused.list_was_used
@@ -169,7 +181,10 @@ class FieldList(VerticalGroup):
             self.screen.focus_previous()
 
     def action_enter(self) -> None:
-        """Take what the cursor is on and go to the next field; after the last one that is not folded, say so."""
+        """Accept the entry under the cursor and go to the next field. After the last one, post `Finished`.
+
+        The common and the Advanced fields count as separate sequences.
+        """
         control = self.screen.focused
         if isinstance(control, Choice):
             control.take()
@@ -179,7 +194,7 @@ class FieldList(VerticalGroup):
         current = self._current_field
         if current is None:
             return
-        # By the form and not by the screen, which has not yet placed a field that this choice has brought up.
+        # Use the form's order: the focus chain does not yet include a field that this choice has revealed.
         names = [field.name for field in self.form.shown if (field.name in self._rare) == (current.name in self._rare)]
         if following := names[names.index(current.name) + 1 :]:
             self.screen.set_focus(self.controls[following[0]])
@@ -211,7 +226,7 @@ class FieldList(VerticalGroup):
         self.post_message(self.Changed(edited=True))
 
     def _follow_layout(self) -> None:
-        """Show the fields and choices that fit the values now."""
+        """Update the fields and their choices to match the current values."""
         for _ in range(_SETTLING_ROUNDS):
             old_form = self.form
             with suppress(UsageError):  # a quotation mark is still open
@@ -220,7 +235,7 @@ class FieldList(VerticalGroup):
                 return
             for old, field in zip(old_form.fields, self.form.fields, strict=True):
                 if old != field:
-                    _refit(self.controls[field.name], old, field)
+                    _update_control(self.controls[field.name], old, field)
                 if _label(old) != _label(field):
                     self._labels[field.name].update(_label(field))
             self._show_rows()
@@ -247,12 +262,12 @@ class FieldList(VerticalGroup):
                 note.set_class(bool(spans), "-said")
 
     def _note_for(self, field: Field) -> Spans:
-        """Say what is wrong with a value. A name from a list is not wrong while it is being typed."""
+        """Return the error or remark to show below a field. A value that is still being picked is not validated."""
         control = self.controls[field.name]
         if isinstance(control, Picker) and not (field.secret or field.several):
             is_picking = control.has_focus and control.has_list
             value = "".join(_values(field, control))
-            if value and not is_picking and (complaint := _complaint(field, value)):
+            if value and not is_picking and (complaint := _validation_error(field, value)):
                 return sign(Mark.BAD), (f" {complaint}", TextRole.PLAIN)
         if field.remark is None:
             return ()
@@ -261,7 +276,7 @@ class FieldList(VerticalGroup):
 
     def _row(self, field: Field) -> HorizontalGroup:
         control = self.controls[field.name]
-        inputs = VerticalGroup(*_with_list(control), self._notes[field.name])
+        inputs = VerticalGroup(*_control_widgets(control), self._notes[field.name])
         return HorizontalGroup(self._labels[field.name], inputs, classes="field")
 
     @property
@@ -275,13 +290,13 @@ class FieldList(VerticalGroup):
         return next((field for field in self.form.fields if self.controls[field.name] is self.screen.focused), None)
 
 
-def _complaint(field: Field, value: str) -> str:
+def _validation_error(field: Field, value: str) -> str:
     if field.kind is FieldKind.FILE:
         return FILES.ask(value, field.check, unknown="")
     return field.check(value)
 
 
-def _with_list(control: Control) -> Iterator[Control | Static]:
+def _control_widgets(control: Control) -> Iterator[Control | Static]:
     yield control
     if isinstance(control, Picker):
         yield control.pick_list
@@ -294,14 +309,14 @@ def _label(field: Field) -> Content:
     return Content(field.label)
 
 
-def _control(field: Field, given: Sequence[str] | None) -> Control:
+def _make_control(field: Field, initial_values: Sequence[str] | None) -> Control:
     """Make the input for a field, with its first value."""
-    if not given:
+    if not initial_values:
         text = field.preset
     elif field.several:
-        text = shlex.join(filter(None, given))
+        text = shlex.join(filter(None, initial_values))
     else:
-        text = "".join(given)
+        text = "".join(initial_values)
     if field.kind is FieldKind.FLAG:
         return Check(_box_text(field), bool(text), compact=True)
     if field.kind is FieldKind.CHOICE and not field.several and len(field.choices) <= MOST_CHOICES:
@@ -312,8 +327,8 @@ def _control(field: Field, given: Sequence[str] | None) -> Control:
     return picker
 
 
-def _refit(control: Control, old: Field, field: Field) -> None:
-    """Give an input what its field offers now. A value that was left as it was offered follows the offer."""
+def _update_control(control: Control, old: Field, field: Field) -> None:
+    """Update an input after its field has changed. A preset value that the user left alone follows the new preset."""
     untouched = _text(control) == old.preset
     if isinstance(control, Choice):
         value = control.value
@@ -342,7 +357,7 @@ def _placeholder(field: Field) -> str:
 
 
 def _options(field: Field, value: str) -> list[Option]:
-    """Return the choices. One that was typed after `:` is among them, so that the command can say what is wrong."""
+    """Return a field's options. An invalid `value` is included, so that the command can say what is wrong."""
     choices = list(field.choices)
     if not (field.preset or field.required):
         choices.insert(0, "")

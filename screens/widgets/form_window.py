@@ -1,7 +1,8 @@
-"""A shell command as a window: its fields, and the command to type in a shell.
+"""The window that shows an hsmctl command as a form, with the equivalent shell command below the fields.
 
-What is typed stays until the command accepts it: an error is shown in the window and can be corrected. A running
-command cannot be cancelled: if the window is closed or the time limit is over, the result is shown later.
+The caller supplies the `Form`, initial values and a function that runs the command. Input stays until the command
+accepts it, so an error can be corrected in place. A running command cannot be cancelled: if the window is closed or its
+time limit ends, the caller gets a future and shows the result later.
 """
 
 from __future__ import annotations
@@ -43,19 +44,21 @@ FORM_SECONDS = 300.0
 
 @dataclass(frozen=True, slots=True)
 class FormAdvice:
-    """How the form of a shell command shows advice, and follows it."""
+    """What a form needs to show an error's hint in the UI's terms, and to apply the settings that it suggests."""
 
     wording: WindowWording
+    """Rewrites the options and commands in a hint as fields and keys of the window."""
     offered_settings: Callable[[Iterable[str]], Sequence[Command]]
-    """Returns the `config set` commands in some texts that `ask_settings` can do."""
+    """Finds the `config set` commands in some texts that `ask_settings` can carry out."""
     ask_settings: Callable[[Sequence[Command]], Awaitable[bool]]
     """Asks for their values, and returns whether any setting was made."""
 
 
 class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
-    """The window. It returns the result, the future result of a command that still runs, or None.
+    """The form dialog. It returns the result, a future for a command that still runs, or None if cancelled.
 
-    It returns an error only if that advises a field which the form lacks, so that it is opened again with the field.
+    It returns an error only if its hint names a field that the form lacks. The caller then reopens the form with that
+    field.
     """
 
     CSS_PATH = WINDOW_CSS
@@ -89,12 +92,20 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         note: str = "",
         advice: FormAdvice | None = None,
     ) -> None:
-        """Prepare the form; the screen knows `filled`, `typed` are the first values, `layout` says what is asked.
+        """Prepare the form.
 
-        `run` is called on a thread, if `allowed` agrees. `begin` are options before the noun in the shell command;
-        `about` is shown above the fields. `at_once` runs the command without waiting for a key; `refused` is the error
-        of an earlier try. A form that is no shell command shows a `note` in the place of that command.
-        `where` is the cluster or token, for the title.
+        Args:
+            filled: The values that the screen supplies, such as the selected cluster.
+            run: Runs the command with the form's values, on a thread.
+            layout: Returns the form for the current values; by default the form never changes.
+            typed: Initial values that the user has typed.
+            begin: The global options that come before the noun in the shell command.
+            about: Lines that are shown above the fields.
+            where: The cluster or token, for the title.
+            at_once: Whether to run the command without waiting for a key.
+            refused: The error of an earlier try, to show at once.
+            allowed: Is asked before each run whether changes are allowed.
+            note: Replaces the shell command, for a form that has none.
         """
         super().__init__()
         self._form = form
@@ -144,7 +155,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
 
     @property
     def entered(self) -> FieldValues:
-        """Return what the fields hold, to open the form with again."""
+        """Return the values of the visible fields, with which the form can be reopened."""
         return self._fields.entered
 
     def compose(self) -> ComposeResult:
@@ -239,12 +250,12 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self.call_after_refresh(self._keep_cursor_in_sight)
 
     def _keep_cursor_in_sight(self) -> None:
-        """Scroll to the current field; Textual takes one that is behind the docked foot for visible."""
+        """Scroll to the focused field. Textual would treat a field behind the docked foot as visible."""
         if self.focused and self._fields in self.focused.ancestors:
             self._frame.scroll_to_widget(self.focused, animate=False)
 
     def on_descendant_focus(self) -> None:
-        """Name the keys of a button, too."""
+        """Update the keyboard hints, also when a button gets the focus."""
         self._draw()
 
     @on(FieldList.Finished)

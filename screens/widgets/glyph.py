@@ -1,7 +1,8 @@
-"""Styles of text and symbols, and their ASCII replacements. Text in spans is never read as markup.
+"""Defines `Spans`, the styled text that all screens are drawn with, and the filter for ASCII terminals.
 
-`hsmctl.base.marks` defines the symbols. A role is the name of a component class; `hsmctl.tcss` defines its colour in
-each theme.
+A `Span` is a text and its `TextRole`, and `Spans` is one line of them. A role is the name of a Textual component class,
+which `hsmctl.tcss` colours for each theme. Text in spans is never read as markup. A `Mark`, from `hsmctl.base.marks`,
+is a status symbol such as `✓`; its `tone` says whether it is good, a warning or bad.
 """
 
 from __future__ import annotations
@@ -29,9 +30,11 @@ class TextRole(StrEnum):
     LINE = "role--line"
     PLOT = "role--plot"
     ACCENT = "role--accent"
-    """What can be typed."""
+    """Text that can be typed, such as a command."""
     KEY = "role--key"
+    """The name of a keyboard key."""
     KEYCAP = "role--keycap"
+    """The name of a keyboard key, on its own background."""
     GOOD = "role--good"
     WARN = "role--warn"
     BAD = "role--bad"
@@ -49,6 +52,7 @@ ROLES = frozenset(map(str, TextRole))
 Span = tuple[str, TextRole]
 """A piece of text and its role."""
 Spans = tuple[Span, ...]
+"""One line of styled text. An empty tuple is a blank line."""
 SPACE: Span = (" ", TextRole.PLAIN)
 FILLED = {
     TextRole.KEYCAP: "bold $accent on $panel",
@@ -58,21 +62,21 @@ FILLED = {
     TextRole.ACCENT_CHIP: "bold reverse $accent",
     TextRole.PRIMARY_CHIP: "bold reverse $primary",
 }
-"""The roles that have a background of their own, and their styles: `Content` takes none from a class."""
+"""The roles that have their own background, with explicit styles: `Content` takes no background from a class."""
 
-_ROLES = {
+_ROLE_BY_TONE = {
     Tone.GOOD: TextRole.GOOD,
     Tone.WARN: TextRole.WARN,
     Tone.BAD: TextRole.BAD,
     Tone.BUSY: TextRole.ACCENT,
     Tone.MUTED: TextRole.MUTED,
 }
-_CHIPS = {Tone.GOOD: TextRole.GOOD_CHIP, Tone.WARN: TextRole.WARN_CHIP, Tone.BAD: TextRole.LOUD}
+_CHIP_BY_TONE = {Tone.GOOD: TextRole.GOOD_CHIP, Tone.WARN: TextRole.WARN_CHIP, Tone.BAD: TextRole.LOUD}
 
 
 def role(mark: Mark) -> TextRole:
     """Return the role of a symbol and its text."""
-    return _ROLES[mark.tone]
+    return _ROLE_BY_TONE[mark.tone]
 
 
 def sign(mark: Mark) -> Span:
@@ -83,12 +87,12 @@ def sign(mark: Mark) -> Span:
 
 
 def chip(mark: Mark, word: str) -> Span:
-    """Return a verdict in a word, in reverse video."""
-    return f" {mark.glyph} {word.upper()} ", _CHIPS.get(mark.tone, TextRole.PRIMARY_CHIP)
+    """Return a coloured label with a symbol and a word in capitals, as at the start of a banner."""
+    return f" {mark.glyph} {word.upper()} ", _CHIP_BY_TONE.get(mark.tone, TextRole.PRIMARY_CHIP)
 
 
 def keycap(key: str, does: str) -> Spans:
-    """Return a key and what it does."""
+    """Return a keyboard hint: the key on its own background, followed by what it does."""
     return (f" {key} ", TextRole.KEYCAP), (f" {does}   ", TextRole.PLAIN)
 
 
@@ -101,9 +105,9 @@ def content(lines: Iterable[Iterable[Span]]) -> Content:
 
 
 def needed_filters(filters: Sequence[LineFilter]) -> Sequence[LineFilter]:
-    """Drop the filters that our styles do not need: no style is dim, and our themes use no terminal colours.
+    """Drop the line filters that hsmctl's styles do not need: none is dim or uses terminal colours.
 
-    Each filter makes every line again at every key press.
+    Each filter would process every line again at every key press.
     """
     return [line_filter for line_filter in filters if not isinstance(line_filter, ANSIToTruecolor | DimFilter)]
 

@@ -1,4 +1,8 @@
-"""A table without column titles, whose rows stand in groups below headings."""
+"""A table without column headings whose rows are grouped under titles, used by the actions menu.
+
+A title takes a screen line but is not a row, so this class overrides the methods of `Table` that map lines to rows.
+`self._shown` is the base class's list of visible items.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ Item = TypeVar("Item")
 
 
 class GroupedTable(Table[Item]):
-    """The cursor skips the headings."""
+    """A `Table` with group titles, which the cursor skips."""
 
     _lines: Sequence[int | str] = ()
     """For each line, the number of its row or the text of its heading."""
@@ -41,13 +45,14 @@ class GroupedTable(Table[Item]):
         return len(self._lines)
 
     def _row_at(self, y: int) -> int:
-        """Return the row in a line; for a heading or an empty line, one beyond the last."""
+        """Return the index of the row at a screen line; for a title or an empty line, an index past the last row."""
         line = y + self.scroll_offset.y
         if line < len(self._lines) and isinstance(row := self._lines[line], int):
             return row
         return len(self._shown)
 
     def _line_at(self, y: int, scrolled: int) -> Strip:
+        """Draw screen line `y`, given that `scrolled` lines are above the visible area."""
         if y + scrolled >= len(self._lines):
             return super()._line_at(y, scrolled)
         line = self._lines[y + scrolled]

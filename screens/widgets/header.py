@@ -1,4 +1,9 @@
-"""The first line with location and state, and the last line with the keys."""
+"""The first and the last line of every screen: the `Header` and the footer, which is called `KeyLine`.
+
+The header shows where the user is and the state of the session; the footer lists the most important keyboard commands.
+The screen supplies the content of both. A click on either posts `KeyLine.Chosen` with a `UiCommand`, which the screen
+runs.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +21,8 @@ from textual.widget import Widget
 
 from hsmctl.base.text_format import shortened
 
-_SHORTEST = 7
-"""Least width of a name in the path."""
+_MIN_NAME_WIDTH = 7
+"""The width below which a name in the header is not shortened."""
 
 
 class Part(NamedTuple):
@@ -33,7 +38,7 @@ class Header(Widget):
     """Context, region and cluster on the left; problems, operations, mode and the age of the data on the right."""
 
     def __init__(self, resized: Callable[[], None]) -> None:
-        """`resized` is called when the width has changed, to choose the words for it."""
+        """Create the header. `resized` is called when its width changes, to supply texts that fit."""
         super().__init__()
         self._resized = resized
         self._left: Sequence[Part] = ()
@@ -48,7 +53,7 @@ class Header(Widget):
             self.refresh()
 
     def on_resize(self) -> None:
-        """Choose the words for the new width."""
+        """Ask the screen for texts that fit the new width."""
         self._resized()
 
     def render(self) -> Content:
@@ -64,7 +69,7 @@ class Header(Widget):
             name, name_role = part.spans[0]
             excess = _width((*left, *right)) + 1 - self.size.width
             if excess > 0 and part.command:
-                short_name = shortened(name, max(_SHORTEST, len(name) - excess))
+                short_name = shortened(name, max(_MIN_NAME_WIDTH, len(name) - excess))
                 left[index] = part._replace(spans=((short_name, name_role), *part.spans[1:]))
         self._drawn = [*left, _gap(self.size.width - _width((*left, *right)) - 1), *right]
         return content([[span for part in self._drawn for span in part.spans]])
@@ -85,8 +90,8 @@ def _width(parts: Iterable[Part]) -> int:
     return sum(cell_len(text) for part in parts for text, _ in part.spans)
 
 
-_LEADING = 3
-"""The last commands of the key line, which lead to all others: the menu, `:` and the help."""
+_ALWAYS_SHOWN = 3
+"""The number of commands at the end of the footer that are never dropped: the menu, `:` and the help."""
 
 
 class KeyLine(Widget):
@@ -120,20 +125,23 @@ class KeyLine(Widget):
         """Run the clicked command."""
         end = 0
         for key, command in self._fitting():
-            end += _cells(key, command)
+            end += _command_width(key, command)
             if event.x < end:
                 self.post_message(self.Chosen(command))
                 return
 
     def _fitting(self) -> Sequence[tuple[str, UiCommand]]:
-        """Return the commands that fit. The last three are dropped last."""
-        shown = list(self._commands)
-        while len(shown) > _LEADING and sum(_cells(key, command) for key, command in shown) > self.size.width:
-            del shown[-_LEADING - 1]
-        return shown
+        """Return the commands that fit, dropping them from the right. The last three always stay."""
+        commands = list(self._commands)
+        while (
+            len(commands) > _ALWAYS_SHOWN
+            and sum(_command_width(key, command) for key, command in commands) > self.size.width
+        ):
+            del commands[-_ALWAYS_SHOWN - 1]
+        return commands
 
 
-def _cells(key: str, command: UiCommand) -> int:
+def _command_width(key: str, command: UiCommand) -> int:
     """Return the width of a command in the key line."""
     return len(f" {key} {_label(key, command)}")
 

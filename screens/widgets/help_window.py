@@ -1,4 +1,8 @@
-"""The help window of a screen, made from its commands."""
+"""The help window that `?` opens: the screen's commands, the table keys, the filter syntax and the symbols.
+
+It is generated from the screen's `Offer`s. Each is a UI command with its keyboard keys and, in `why_not`, the reason
+why it cannot run now.
+"""
 
 from __future__ import annotations
 
@@ -20,15 +24,15 @@ from textual.content import Content
 from hsmctl.base.marks import SIGNS
 from hsmctl.base.row_filter import GRAMMAR
 
-_TWO_COLUMNS = 130
+_MIN_WIDTH_FOR_TWO_COLUMNS = 130
 """Width from which sections are shown in two columns."""
-_KEYS = 8
-_NAMES = 22
-"""Widths of the columns for keys, and for a command with its argument."""
+_KEYS_WIDTH = 8
+_USAGE_WIDTH = 22
+"""The width of the column for a command with its argument."""
 
 
 class HelpWindow(ReadingWindow):
-    """The window; it closes without a result."""
+    """A scrolling window with the help of one screen."""
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,q,question_mark", "dismiss(None)", "close", show=False)]
 
@@ -39,7 +43,7 @@ class HelpWindow(ReadingWindow):
         self._offers = {offer.command: offer for offer in offers}
 
     def compose(self) -> ComposeResult:
-        """The text."""
+        """Lay out the text in a scrolling frame."""
         text = Detail(id="told")
         text.draw(lambda room: list(self._lines(room.width)))
         with VerticalScroll() as window:
@@ -49,7 +53,7 @@ class HelpWindow(ReadingWindow):
 
     def _lines(self, width: int) -> Iterable[Spans]:
         """Return all sections, in two columns if there is room."""
-        if width < _TWO_COLUMNS:
+        if width < _MIN_WIDTH_FOR_TWO_COLUMNS:
             yield from (line for section in self._sections(width) for line in (*section, ()))
             return
         sections = list(self._sections(width // 2 - 1))
@@ -71,10 +75,11 @@ class HelpWindow(ReadingWindow):
         rows += [("Moving", [(_keys(binding.key), "", binding.description) for binding in keys])]
         rows += [("Filter", [(form, "", keeps) for form, keeps in GRAMMAR])]
         for title, members in rows:
-            yield [((title, TextRole.HEADING),), *(line for member in members for line in _line(*member, width))]
+            yield [((title, TextRole.HEADING),), *(line for member in members for line in _entry_lines(*member, width))]
         yield [(("Signs", TextRole.HEADING),), *((sign(mark), (f"  {mark.word}", TextRole.PLAIN)) for mark in SIGNS)]
 
     def _row(self, command: UiCommand) -> tuple[str, str, str]:
+        """Return a command's keys, its `:name ARGUMENT` form, and its description."""
         usage = f":{command.name}"
         if command.takes:
             usage += f" {command.takes.upper()}"
@@ -89,14 +94,14 @@ def _keys(keys: str) -> str:
     return keys.replace(",", "  ").replace("pageup", "pgup").replace("pagedown", "pgdn")
 
 
-def _line(keys: str, name: str, description: str, width: int) -> Iterable[Spans]:
+def _entry_lines(keys: str, name: str, description: str, width: int) -> Iterable[Spans]:
     """Show a command or a key with its description, wrapped to this width."""
     if name:
-        keys = keys.ljust(_KEYS)
-        name = name.ljust(_NAMES)
-        margin = len(keys) + _NAMES
+        keys = keys.ljust(_KEYS_WIDTH)
+        name = name.ljust(_USAGE_WIDTH)
+        margin = len(keys) + _USAGE_WIDTH
     else:
-        keys = keys.ljust(_KEYS + _NAMES)
+        keys = keys.ljust(_KEYS_WIDTH + _USAGE_WIDTH)
         margin = len(keys)
     first, *more = wrap_text(description, max(20, width - margin)) or [""]
     yield (keys, TextRole.ACCENT), (name, TextRole.MUTED), (first, TextRole.PLAIN)

@@ -1,8 +1,11 @@
-"""Deliver keys and clicks one by one, each after the one before it has had its effect.
+"""Delivers keyboard keys and clicks one by one, each after the previous one has had its effect.
 
 Textual sends all keys of a burst to the widget that has the focus when they arrive, and looks up their bindings later.
-Over a slow link, text meant for a window would then reach the screen below it, and a double click would close
-two windows.
+Over a slow link, text meant for a window would then reach the screen below it, and a double click would close two
+windows. So `BaseApp` passes all input through a `KeyQueue`.
+
+While the top screen has the CSS class `COVER`, it is waiting for another window to open, and keys are held back for
+that window.
 """
 
 from __future__ import annotations
@@ -45,7 +48,7 @@ class KeyQueue:
 
     async def put(self, event: Key | Paste) -> None:
         """Deliver a key in its turn. Escape cancels a wait, and with it the keys typed ahead."""
-        if isinstance(event, Key) and event.key in ("escape", "ctrl+q") and self._covered:
+        if isinstance(event, Key) and event.key in ("escape", "ctrl+q") and self._is_holding_keys:
             self._waiting.clear()
             await self._deliver(event)
         elif event.time < self._drop_until:
@@ -55,7 +58,7 @@ class KeyQueue:
             await self.flush()
 
     async def point(self, event: MouseEvent) -> None:
-        """Deliver what the mouse did, and wait for the effect of a click. It is never kept for a later window."""
+        """Deliver a mouse event at once, and wait for the effect of a click. It is never held for a later window."""
         if not self._app.screen_stack:  # the app is closing
             return
         try:
@@ -65,7 +68,7 @@ class KeyQueue:
             return
         if not target.is_attached:  # removed, and still drawn; Textual would fail to select its text
             return
-        involved = _way_up(target)
+        involved = _widget_and_ancestors(target)
         self.pressed_at = event.time
         await self._deliver(event)
         if isinstance(event, MouseUp):
@@ -74,7 +77,7 @@ class KeyQueue:
 
     async def flush(self) -> None:
         """Deliver the waiting keys, unless the window they are meant for is still to come."""
-        while self._waiting and self._app.screen_stack and not self._covered:
+        while self._waiting and self._app.screen_stack and not self._is_holding_keys:
             screen = self._app.screen
             if screen is not self._focused_screen:
                 await _wait_until_handled(screen)
@@ -82,21 +85,21 @@ class KeyQueue:
                 continue
             event = self._waiting.popleft()
             self.pressed_at = event.time
-            involved = self._involved(event)
+            involved = self._widgets_to_wait_for(event)
             await self._deliver(event)
             for node in involved:
                 await _wait_until_handled(node)
 
-    def _involved(self, event: Key | Paste) -> Sequence[DOMNode]:
+    def _widgets_to_wait_for(self, event: Key | Paste) -> Sequence[DOMNode]:
         """Return the widgets to wait for, in order."""
         focused = self._app.focused
         if focused is None:
-            return _way_up(self._app.screen)
+            return _widget_and_ancestors(self._app.screen)
         if isinstance(focused, Table) and not self._app.screen.is_modal:
             return ()
         if isinstance(event, Key) and focused.check_consume_key(event.key, event.character):
             return (focused,)
-        return _way_up(focused)
+        return _widget_and_ancestors(focused)
 
     def drop(self) -> None:
         """Forget the waiting keys and the rest of their burst, because the window they were meant for will not open."""
@@ -105,12 +108,13 @@ class KeyQueue:
         self._waiting.clear()
 
     @property
-    def _covered(self) -> bool:
+    def _is_holding_keys(self) -> bool:
+        """Whether the top screen is waiting for another window, which is to get the keys."""
         return bool(self._app.screen_stack) and self._app.screen.has_class(COVER)
 
 
-def _way_up(widget: DOMNode) -> Sequence[DOMNode]:
-    """Return a widget and those around it. Twice each, because one may answer with a message to itself."""
+def _widget_and_ancestors(widget: DOMNode) -> Sequence[DOMNode]:
+    """Return a widget and its ancestors below the app, each twice, because a handler may post to its own widget."""
     return [node for node in widget.ancestors_with_self[:-1] for _ in range(2)]
 
 

@@ -1,4 +1,7 @@
-"""The legend of the symbols."""
+"""Builds the legend that explains the status symbols (`Mark`s), for the bottom of a detail pane.
+
+The result is lines of `Spans`, tuples of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 

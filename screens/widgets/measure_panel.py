@@ -1,4 +1,8 @@
-"""A panel with the plot of one measure over time."""
+"""A panel that plots one CloudWatch metric over time, such as an HSM's sessions or keys.
+
+The Overview tab, the HSMs tab and the HSM screen pass it one `Sample` for each minute. It hides itself, with the CSS
+class `-silent`, while the values are too few or too constant to be worth a plot.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +26,9 @@ _COLUMNS = 480
 
 
 class MeasurePanel(Panel):
-    """The newest value, a Sparkline, and a time axis; hidden while it has nothing to say.
+    """Shows the newest value, a Sparkline and a time axis.
 
-    Sparkline has no gaps, so the axis has a dot for each.
+    A Sparkline cannot show missing values, so the axis has a dot for each.
     """
 
     def __init__(self, title: str, *, id: str) -> None:
@@ -39,14 +43,18 @@ class MeasurePanel(Panel):
         return self.has_class("-silent")
 
     def show_words(self, mark: Mark, why: str) -> None:
-        """Say why there is no plot."""
+        """Show why there is no plot, in its place."""
         self.remove_class("-silent")
         self._plot.visible = False
         self._head.draw(lambda room: note_lines(sign(mark), why, room.width))
         self._axis.show([])
 
     def show(self, samples: Sequence[Sample], since: datetime, until: datetime, beside: str = "") -> None:
-        """Plot the values of a period. The plot begins below the lowest, so that a single key makes a step."""
+        """Plot the values of a period. The scale starts just below the lowest, so that one key more is visible.
+
+        Args:
+            beside: A text to append to the newest value.
+        """
         self.set_class(not is_worth_plotting(samples), "-silent")
         if self.is_silent:
             return

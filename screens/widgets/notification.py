@@ -1,4 +1,8 @@
-"""A notification whose toast never gets a timer in the past."""
+"""Works around an endless loop in Textual's notifications.
+
+Textual creates a toast some time after it has checked the notification's expiry. If that has passed meanwhile, the
+toast's timer is negative and loops forever. `BaseApp` therefore replaces each notification with a `TimelyNotification`.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ _SHORTEST_SECONDS = 0.1
 
 
 class TimelyNotification(Notification):
-    """Textual makes a toast some time after it has checked the expiry, and a negative timer then loops forever."""
+    """A notification whose remaining time is always positive."""
 
     @property
     def time_left(self) -> float:
@@ -17,5 +21,5 @@ class TimelyNotification(Notification):
 
     @property
     def has_expired(self) -> bool:
-        """Whether its own time is up."""
+        """Whether the real remaining time, without the minimum, is used up."""
         return super().time_left <= 0

@@ -1,4 +1,8 @@
-"""The lines above the key line that show running operations."""
+"""The one or two lines above the footer that show running changes on every screen.
+
+A `RunningChange` is a plan that this UI is executing step by step. Commands without a plan appear too, if their window
+was closed before they finished. A click opens the list of operations.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, lasting, shortened
 
 _MOST_LINES = 2
-_SHORTEST_STEP = 16
+_MIN_STEP_WIDTH = 16
 """Columns from which the text of the step is shown."""
 
 
@@ -47,7 +51,7 @@ def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: dat
 
 
 def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
-    """Show an operation's title, its step, and the time of that step against the usual one."""
+    """Return an operation's title, its current step, and that step's elapsed and usual time."""
     steps = run.plan.steps
     number = max(run.number, min(run.done + 1, len(steps)))
     step = steps[number - 1]
@@ -62,9 +66,9 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     if run.approval_request:  # its progress names those who have signed
         count = "  " + run.messages[-1][1]
     room = width - len("● ") - len(count) - len(times) - 2
-    title = shortened(capital(run.title), max(_SHORTEST_STEP, room))
+    title = shortened(capital(run.title), max(_MIN_STEP_WIDTH, room))
     step_text = ""
-    if room - len(title) > _SHORTEST_STEP and not run.approval_request:
+    if room - len(title) > _MIN_STEP_WIDTH and not run.approval_request:
         step_text = f": {step.says}"
     left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
     return apart(left, ((times, times_role),), width)

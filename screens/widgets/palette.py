@@ -1,4 +1,4 @@
-"""The window of the command palette."""
+"""Textual's command palette with a fix for clicks during a resize. `BaseApp` opens it instead of the original."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 class Palette(CommandPalette):
-    """Textual's palette, which looks up where a click was only after the terminal may have become smaller."""
+    """A palette that tolerates a click outside the screen.
+
+    Textual looks up the clicked widget late, when the terminal may already have become smaller.
+    """
 
     def get_widget_at(self, x: int, y: int) -> tuple[Widget, Region]:
         """Return the widget at a position; outside the screen, the palette's background."""

@@ -1,4 +1,8 @@
-"""The parts that every screen is made of: titled panels, and containers that arrange them."""
+"""The building blocks of every screen's layout: titled panels, and the containers that arrange them.
+
+Sizes and directions are set in the style sheets, which select these classes by name and by the CSS classes mentioned
+below.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +22,10 @@ class Area(Widget):
 
 
 class LastRow(Area):
-    """Panels that get the room that is left."""
+    """The bottom row of panels, which gets the height that is left."""
 
     def on_resize(self) -> None:
-        """Show no frames without room for a line: they would read as "there is nothing"."""
+        """Hide the panels if not one line fits inside them: an empty frame would suggest that there is no data."""
         for panel in self.children:
             panel.visible = self.size.height > 2
 
@@ -47,21 +51,24 @@ class Panel(Widget):
         self.note(note)
 
     def entitle(self, title: str) -> None:
-        """Set the title."""
+        """Set the title, redrawing only the upper border."""
         if title != self._title:
             self._title = title
             self._edge = Region(-1, -1, self.outer_size.width, 1)
             self.border_title = Content(printable(title))
 
     def note(self, note: str) -> None:
-        """Set the note."""
+        """Set the note, redrawing only the lower border."""
         if note != self._note:
             self._note = note
             self._edge = Region(-1, self.outer_size.height - 2, self.outer_size.width, 1)
             self.border_subtitle = Content(printable(note))
 
     def refresh(self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False) -> Self:
-        """Redraw. Title and note change with the cursor, and Textual would draw all that is inside the frame too."""
+        """Redraw; after a new title or note, only that border line.
+
+        Both change with every cursor move, and Textual would redraw the panel's content too.
+        """
         if self._edge:
             regions = (self._edge,)
         self._edge = None

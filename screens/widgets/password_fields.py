@@ -1,4 +1,7 @@
-"""The fields of a plan's window for the passwords that its steps need."""
+"""The password inputs of `ConfirmWindow`, which asks for all passwords that a plan needs before it starts.
+
+Each `SecretQuestion` stands for one password. A new password is typed twice, because no login can test it.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +21,10 @@ _LONGEST_LABEL = 42
 
 
 class PasswordFields:
-    """A field for each question, and two for a password that nothing can test."""
+    """One masked input for each question, and two for a new password."""
 
     def __init__(self, questions: Sequence[Question], typed: Mapping[str, str]) -> None:
-        """`typed` are texts to begin with, by the names of their fields."""
+        """Create the inputs. `typed` maps input names to texts that were entered before the window was rebuilt."""
         self._fields: dict[Question, list[Input]] = {}
         for question in questions:
             prompts = {str(question.prompt): ""}
@@ -53,7 +56,7 @@ class PasswordFields:
 
     @property
     def answers(self) -> dict[Question, Secret]:
-        """What was typed."""
+        """The password that was typed for each question."""
         return {question: Secret(fields[0].value) for question, fields in self._fields.items()}
 
     def clear(self, question: Question) -> None:

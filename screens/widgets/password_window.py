@@ -1,4 +1,8 @@
-"""The window that asks for a password."""
+"""The window that asks for a password, PIN or MFA code while a background thread waits for it.
+
+On the command line, services prompt at the terminal through `connection.ask`. The UI sets that to the function from
+`password_asker`, which opens this window and blocks the service's thread until it closes.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +24,11 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
 
 OPEN_SECONDS = 120.0
-"""Seconds before the window closes."""
+"""The time after which an unanswered window closes as if it were cancelled."""
 
 
 class PasswordWindow(Window[Secret | None]):
-    """The window. It returns the password, or None if cancelled."""
+    """A dialog with one masked input. It returns the password, or None if cancelled."""
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
@@ -50,7 +54,7 @@ class PasswordWindow(Window[Secret | None]):
         self._note = Static(content([((note, TextRole.MUTED),)]))
 
     def compose(self) -> ComposeResult:
-        """A field that hides what is typed."""
+        """Lay out the masked input and a note."""
         with Frame(self._title, ("^j submit", "esc cancel")):
             yield self._typed
             yield self._note
@@ -70,19 +74,22 @@ class PasswordWindow(Window[Secret | None]):
         """Return the password and clear the field."""
         value = self._typed.value
         self._typed.value = ""
-        missing = ""
+        instruction = ""
         if self._prompt.kind is PromptKind.NEW_PASSWORD:
-            missing = self._missing(value)
-        if missing:
+            instruction = self._missing(value)
+        if instruction:
             mark = Mark.BAD if self._first is None else Mark.REPORTED
-            self._note.update(content([(sign(mark), (f" {missing}", TextRole.PLAIN))]))
+            self._note.update(content([(sign(mark), (f" {instruction}", TextRole.PLAIN))]))
         elif value:
             self.dismiss(Secret(value))
         else:
             self.dismiss(None)
 
     def _missing(self, value: str) -> str:
-        """Return what to type next for a new password, so that a slip does not end the change."""
+        """Handle one entry of a new password, and return what to type next; empty once both entries match.
+
+        A typing error is corrected here, so that it does not abort the change.
+        """
         first = self._first
         self._first = None
         if first is not None:

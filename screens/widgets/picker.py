@@ -1,4 +1,9 @@
-"""A text field with a list below it: things to pick from, or the files of a folder. Typing filters the list."""
+"""The text input of forms, with a drop-down list of suggestions or of a folder's files. Typing filters the list.
+
+`FieldList` makes a `Picker` for each text `Field`, mounts its `pick_list` below it, and forwards the arrow, Enter and
+Tab keys. A `Pick` is one suggestion from `field.offered`. If `field.several` is set, the text holds several values
+separated by spaces, and the list applies to the last.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from textual.widgets import Input, Static
 
 from hsmctl.app.form_fields import Field, FieldKind, Pick
 
-_ROWS = 7
+_VISIBLE_ROWS = 7
 """Largest number of entries in sight."""
 _PARENT = "../"
 
@@ -33,8 +38,8 @@ class PickList(Static):
         if not picks:
             return
         row = cursor or 0
-        self._top = max(min(self._top, row), row - _ROWS + 1)
-        in_sight = picks[self._top : self._top + _ROWS]
+        self._top = max(min(self._top, row), row - _VISIBLE_ROWS + 1)
+        in_sight = picks[self._top : self._top + _VISIBLE_ROWS]
         width = max(len(pick.title) for pick in in_sight) + 2
         lines: list[Spans] = []
         for index, pick in enumerate(in_sight, self._top):
@@ -44,7 +49,7 @@ class PickList(Static):
                 name = (f"  {pick.title:{width}}", TextRole.PLAIN)
             lines.append((name, (pick.meaning, TextRole.MUTED)))
         self.border_subtitle = ""
-        if len(picks) > _ROWS:
+        if len(picks) > _VISIBLE_ROWS:
             self.border_subtitle = f"{self._top + 1}-{self._top + len(in_sight)} of {len(picks)}"
         self.update(content(lines))
 
@@ -89,7 +94,7 @@ class Picker(Input):
         return self.value
 
     def suggest(self, text: str) -> None:
-        """Show a text that was not typed."""
+        """Set the text without filtering the list, as typing would."""
         self._listed_for = text
         self.value = text
         self.cursor_position = len(text)
@@ -139,7 +144,10 @@ class Picker(Input):
         return True
 
     def take(self, index: int | None = None) -> bool:
-        """Take the entry under the cursor, if any; returns whether the value is complete, which a folder is not."""
+        """Accept the entry at `index` or under the cursor, and return whether the value is complete.
+
+        It is not complete after entering a folder, or in a field that takes several values.
+        """
         if index is None:
             index = self._cursor
         if index is None or index >= len(self.matches):
@@ -157,7 +165,7 @@ class Picker(Input):
 
     @property
     def _not_taken(self) -> Sequence[Pick]:
-        """What can still be picked; of several values, each only once."""
+        """The suggestions that are not in the text already."""
         taken = self.value.split(" ")[:-1] if self.field.several else []
         return [pick for pick in self.field.offered if pick.value not in taken]
 
@@ -210,6 +218,7 @@ class Picker(Input):
         self._show(self._not_taken, cursor, used=True)
 
     def _show(self, matches: Sequence[Pick], cursor: int | None = None, *, used: bool = False) -> None:
+        """Show these entries, or close the list if there are none. `used` says that a key press opened it."""
         self._listed_for = self.value
         if matches or self.matches:
             self.matches = matches
@@ -221,9 +230,11 @@ class Picker(Input):
     def _matching(self, word: str) -> Sequence[Pick]:
         """Return the entries that contain the word, those that begin with it first."""
         if self._takes_files:
-            return _files(word)
-        wanted = word.lower()
-        matches = [pick for pick in self.field.offered if wanted in f"{pick.value} {pick.name} {pick.meaning}".lower()]
+            return _file_picks(word)
+        lowercase_word = word.lower()
+        matches = [
+            pick for pick in self.field.offered if lowercase_word in f"{pick.value} {pick.name} {pick.meaning}".lower()
+        ]
         return sorted(matches, key=lambda pick: (pick.value != word, not pick.value.startswith(word)))
 
     def _beginning_with(self, word: str) -> Sequence[str]:
@@ -232,7 +243,7 @@ class Picker(Input):
         return [pick.value for pick in self.field.offered if pick.value.startswith(word)]
 
 
-def _files(typed: str) -> Sequence[Pick]:
+def _file_picks(typed: str) -> Sequence[Pick]:
     """Return the files that begin with this path; for a whole folder, also the one above it."""
     folder = typed[: typed.rfind("/") + 1]
     names = list(paths(typed))

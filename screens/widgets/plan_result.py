@@ -1,4 +1,8 @@
-"""The end of a plan as the lines of a result."""
+"""Formats how a plan ended, for the window that shows the result of a change.
+
+A `RunningChange` is a plan that this UI has executed. Its `risk` is a sentence about a danger that remains. The output
+is lines of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from hsmctl.base.text_format import counted
 
 
 def result_lines(run: RunningChange) -> Iterator[Spans]:
-    """Show the danger that is left, and why the plan has stopped; nothing if all went as planned."""
+    """Yield any remaining danger, and why and where the plan stopped; nothing if all went as planned."""
     if run.risk:
         yield sign(Mark.BAD), (f" {run.risk}", TextRole.PLAIN)
     if run.error is None:

@@ -1,4 +1,10 @@
-"""The parts of a plan as lines: its steps, its effects, its checks, and what must be compared."""
+"""Formats the parts of a plan, a change described as data: its steps, effects, checks and fingerprints.
+
+`ConfirmWindow` and the operations screen assemble these lines, each a tuple of (text, style role) pairs. A `PlanRow`
+shows one or more steps, and a long plan groups its rows into *phases*. A *final* step is one that cannot be undone.
+`done` always holds the numbers of the steps that a resumed plan has finished, and *pinned* text stays visible while the
+plan scrolls.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +33,7 @@ from hsmctl.key.rules.change_steps import KeyAction
 _MARGIN = 13
 """Width of the names of effects."""
 _LONGEST_PINNED = 170
+"""The longest warning, in characters, that may stay visible above the buttons."""
 
 
 def heading(text: str) -> Spans:
@@ -40,7 +47,7 @@ def is_final(row: PlanRow, done: Collection[int]) -> bool:
 
 
 def number_labels(rows: Iterable[PlanRow]) -> dict[int, str]:
-    """Return what stands before each row, by its first step: its number, unless the row above has the same."""
+    """Return each row's label, keyed by its first step: its number, or a dot if the row above has the same."""
     labels = {}
     previous = 0
     for row in rows:
@@ -57,7 +64,13 @@ def step_lines(
     *,
     summed_up: bool = False,
 ) -> Iterator[Spans]:
-    """Show steps with their usual times. Those that cannot be undone say so, or get a sign if they are `summed_up`."""
+    """Yield the steps with their usual durations.
+
+    Args:
+        labels: The result of `number_labels`.
+        summed_up: Whether irreversible steps are explained elsewhere. They then get only a warning symbol instead of a
+            sentence.
+    """
     for row in rows:
         step = row.step
         label = labels[row.step_numbers[0]]
@@ -105,7 +118,7 @@ def phase_lines(
 
 
 def final_phase_lines(rows: Iterable[PlanRow], width: int) -> Iterable[Spans]:
-    """Name the phases of these rows as those that cannot be undone."""
+    """Return a warning that names the phases of these rows as irreversible."""
     numbers = list(dict.fromkeys(str(row.number) for row in rows))
     if not numbers:
         return ()
@@ -115,13 +128,13 @@ def final_phase_lines(rows: Iterable[PlanRow], width: int) -> Iterable[Spans]:
 
 
 def limit_lines(limits: Iterable[str], width: int) -> Iterator[Spans]:
-    """Show what no run can check with these settings."""
+    """Yield the notes about what cannot be checked with the current settings."""
     for limit in limits:
         yield from wrap_spans((sign(Mark.UNREADABLE), (f" {limit}", TextRole.MUTED)), width)
 
 
 def final_lines(rows: Iterable[PlanRow], width: int) -> Iterator[Spans]:
-    """Remind of steps that cannot be undone, whose places in the list may be out of sight."""
+    """Yield a warning for each irreversible step, for when its row is scrolled out of view."""
     for row in rows:
         step = row.step
         text = f"Step {row.number} {finality(step.undo_days, step.undone_by)}: {step.says}"
@@ -153,15 +166,15 @@ def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iter
     """Show what the plan means for the cluster, and how long it takes."""
     if cluster:
         for name, value in _hsm_effects(plan, cluster):
-            yield from _fact(name, value, width)
+            yield from _fact_lines(name, value, width)
     durations = [step.usual for step in plan.steps if step.usual]
     if len(durations) > 1:
-        yield from _fact("Time", f"about {lasting(sum(durations, timedelta()))}", width)
+        yield from _fact_lines("Time", f"about {lasting(sum(durations, timedelta()))}", width)
 
 
 def cost_lines(plan: Plan, width: int) -> Iterable[Spans]:
     """Show what the plan means for the bill."""
-    return _fact("Cost", plan.cost, width, TextRole.STRONG)
+    return _fact_lines("Cost", plan.cost, width, TextRole.STRONG)
 
 
 def warning_lines(warnings: Iterable[str], width: int) -> Iterator[Spans]:
@@ -176,7 +189,7 @@ def pinned_warnings(plan: Plan) -> list[str]:
 
 
 def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
-    """Keep the first warning in sight, and count the others, which may be out of it."""
+    """Return the first warning with a count of the others, for the part of the window that does not scroll."""
     pinned = pinned_warnings(plan)
     others = len(plan.warnings) - len(pinned)
     if pinned and others:
@@ -187,6 +200,7 @@ def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
 
 
 def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
+    """Yield facts about a plan that adds or deletes HSMs, such as their number over time: 2 → 3 → 2."""
     counts = [len(cluster.hsms)]
     for change, run in groupby(HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES):
         counts.append(counts[-1] + change * len(list(run)))
@@ -204,29 +218,29 @@ def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
 
 
 def checks_of(plan: Plan) -> Sequence[Precondition]:
-    """Return the plan's conditions, each once: every removal has the same ones."""
-    of_steps = (check for step in plan.steps for check in step.preconditions)
-    return list({(check.what, check.why, check.holds): check for check in (*plan.preconditions, *of_steps)}.values())
+    """Return the preconditions of the plan and its steps, without duplicates."""
+    step_checks = (check for step in plan.steps for check in step.preconditions)
+    return list({(check.what, check.why, check.holds): check for check in (*plan.preconditions, *step_checks)}.values())
 
 
 def compared_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
-    """Show what must be compared, with the whole fingerprint."""
+    """Yield the full fingerprints that the operator must compare with another source before applying."""
     for check in checks:
         if not check.fingerprint:
             continue
-        yield from _fact("Compare", capital(check.what), width, TextRole.STRONG)
+        yield from _fact_lines("Compare", capital(check.what), width, TextRole.STRONG)
         digits = check.fingerprint.replace(":", "")
         halves = [" ".join(wrap(half, 4)) for half in wrap(digits, 32)]
         if width >= _MARGIN + 80:
             halves = [" ".join(halves)]
         first, *more = halves
-        yield from _fact("SHA-256", first, width, TextRole.STRONG)
+        yield from _fact_lines("SHA-256", first, width, TextRole.STRONG)
         for half in more:
-            yield from _fact("", half, width, TextRole.STRONG)
+            yield from _fact_lines("", half, width, TextRole.STRONG)
 
 
 def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
-    """Show conditions; one that is not met with its fix, or the reason for waiving it."""
+    """Yield each precondition with its result; a failed one with its fix or the reason for waiving it."""
     for check in checks:
         mark = _check_mark(check)
         text = check.what
@@ -249,8 +263,8 @@ def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
 
 def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Spans]:
     """Show the IAM actions that the plan calls, and the shell command that makes it."""
-    yield from _fact("IAM", " ".join(plan.permissions), width)
-    yield from _fact("Command", command, width, TextRole.ACCENT)
+    yield from _fact_lines("IAM", " ".join(plan.permissions), width)
+    yield from _fact_lines("Command", command, width, TextRole.ACCENT)
 
 
 def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
@@ -278,7 +292,7 @@ def _check_mark(check: Precondition) -> Mark:
     return Mark.UNPROVEN if check.unknown else Mark.BAD
 
 
-def _fact(name: str, value: str, width: int, value_role: TextRole = TextRole.PLAIN) -> Iterable[Spans]:
+def _fact_lines(name: str, value: str, width: int, value_role: TextRole = TextRole.PLAIN) -> Iterable[Spans]:
     if value:
         return wrap_spans(((name.ljust(_MARGIN), TextRole.MUTED), (value, value_role)), width)
     return ()

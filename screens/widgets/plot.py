@@ -1,4 +1,8 @@
-"""Plots of values over time, and gauges, drawn with block characters."""
+"""Draws one-line bar charts of CloudWatch values, and gauges, with block characters.
+
+A `Sample` is a metric's value for one minute. `over_time` spreads samples over the available columns, and `bar_line`
+draws those. The results are `Spans`, tuples of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +18,12 @@ from hsmctl.aws.metrics import Sample
 _BLOCKS = "▁▂▃▄▅▆▇█"
 Bars = Sequence[float | None]
 """A value for each column; None where nothing was measured."""
-_LEAST_MINUTES = 3
+_MIN_SAMPLES = 3
 
 
 def is_worth_plotting(samples: Sequence[Sample]) -> bool:
     """Whether a plot would say more than the newest value does."""
-    return len({sample.at for sample in samples}) >= _LEAST_MINUTES and len({sample.value for sample in samples}) > 1
+    return len({sample.at for sample in samples}) >= _MIN_SAMPLES and len({sample.value for sample in samples}) > 1
 
 
 def over_time(samples: Sequence[Sample], since: datetime, until: datetime, width: int) -> Bars:
@@ -64,6 +68,6 @@ def bar_line(bars: Bars, *, alarm: bool = False) -> Spans:
 
 
 def gauge(part: float, width: int, role: TextRole) -> Spans:
-    """Draw a part between 0 and 1; anything above 0 is visible."""
+    """Draw a bar that is filled to the fraction `part`, from 0 to 1. Anything above 0 is visible."""
     filled = max(0, min(width, ceil(part * width)))
     return ("━" * filled, role), ("─" * (width - filled), TextRole.LINE)

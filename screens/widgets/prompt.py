@@ -1,4 +1,8 @@
-"""The two lines to type into: `:` for commands and `/` for the filter."""
+"""The two input lines at the bottom of a screen, as in vi: `:` for commands and `/` for the table's filter.
+
+The widgets only edit text and post messages. The screen mounts them on demand, and runs the command or applies the
+filter. Textual's `Input` is imported late, because the first frame does not need it.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,7 @@ class FilterLine(Horizontal):
         """Enter or escape was pressed."""
 
     def __init__(self, table: Table[Any]) -> None:
-        """The arrow keys move the cursor of `table` while the operator types."""
+        """Create the line. The arrow keys move the cursor of `table` while the operator types."""
         from textual.widgets import Input
 
         super().__init__()
@@ -61,7 +65,7 @@ class FilterLine(Horizontal):
         self._count = Static("", classes="count", markup=False)
 
     def compose(self) -> ComposeResult:
-        """The sign `/`, the query, and the number of matching rows."""
+        """Lay out the `/`, the query, and the number of matching rows."""
         yield Static("/", classes="sign", markup=False)
         yield self._input
         yield self._count
@@ -128,7 +132,7 @@ class CommandLine(Vertical):
     ]
 
     class Entered(Message):
-        """Enter or escape was pressed. The line is empty after escape."""
+        """Posted on Enter or Escape. `asked` is the sending widget, and `line` is empty after Escape."""
 
         def __init__(self, asked: CommandLine, line: str) -> None:
             super().__init__()
@@ -142,9 +146,13 @@ class CommandLine(Vertical):
         beginning: str = "",
         explain: Callable[[str], str] = lambda _: "",
     ) -> None:
-        """`complete` returns the matches for a partly typed line, best first; `history` are earlier lines.
+        """Create the line.
 
-        `explain` returns what the line would do, if that is clear.
+        Args:
+            complete: Returns the completions of a partly typed line, best first.
+            history: Earlier lines, oldest first.
+            beginning: The initial text.
+            explain: Returns what a line would do; empty if that is not clear yet.
         """
         from textual.widgets import Input
 
@@ -162,7 +170,7 @@ class CommandLine(Vertical):
         self._input = Input(compact=True, select_on_focus=False)
 
     def compose(self) -> ComposeResult:
-        """The completions above, the typed line below."""
+        """Lay out the completions above the input."""
         yield self._candidates
         with Horizontal():
             yield Static(":", classes="sign", markup=False)
@@ -238,7 +246,7 @@ class CommandLine(Vertical):
         self._input.cursor_position = len(line)
 
     def _offer(self, line: str, skipped: int = 0) -> None:
-        """Show what tab completes, the other matches, and what the command does."""
+        """Show the completions of `line`, except the first `skipped`, and what the command does."""
         matches = self._completion.offer(line)
         self._skipped = max(0, min(skipped, len(matches) - 1))
         self._offered = matches[self._skipped :]

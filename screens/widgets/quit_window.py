@@ -1,4 +1,8 @@
-"""The window that asks before quitting while changes are still running."""
+"""The window that asks for confirmation before quitting while changes are still running.
+
+It lists each running operation with the shell command that resumes it, and each background command whose result is not
+known yet. The app quits only if it returns True.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ _COMMAND_WIDTH = 68
 
 
 class QuitWindow(Window[bool]):
-    """The window; it returns True to quit. "Stay" has the focus."""
+    """The dialog. It returns True to quit; "Stay" has the focus."""
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)

@@ -1,4 +1,8 @@
-"""The window that shows a change without a plan, and asks for the reason that goes into the journal."""
+"""The window that confirms a simple change by asking for a reason, which the journal records.
+
+It is for changes that have no plan of steps, such as abandoning an operation. The caller describes the effects, and
+makes the change once it gets the reason.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from hsmctl.base.marks import Mark
 
 
 class ReasonWindow(Window[str | None]):
-    """The window. It returns the reason, or None if cancelled."""
+    """The dialog. It returns the reason, or None if cancelled."""
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
@@ -33,7 +37,7 @@ class ReasonWindow(Window[str | None]):
     ]
 
     def __init__(self, title: str, effects: Sequence[Spans], verb: str, reason: str = "") -> None:
-        """`verb` is the label of the button, and `reason` one that is suggested."""
+        """Create the window. `verb` is the label of the button, and `reason` the initial text of the input."""
         super().__init__()
         self._effects = effects
         self._verb = verb
@@ -42,7 +46,7 @@ class ReasonWindow(Window[str | None]):
         self._note = Static()
 
     def compose(self) -> ComposeResult:
-        """What will happen, the reason, and two buttons."""
+        """Lay out the effects, the input for the reason, and two buttons."""
         buttons = answers(
             Button("Cancel", id="cancel", compact=True), Button(self._verb, "primary", id="apply", compact=True)
         )

@@ -1,4 +1,9 @@
-"""A repair as its numbered list. The rows come first, so that they stay where they are."""
+"""Formats a repair, the steps that resolve a problem, as a numbered checklist.
+
+A `Repair` has `rows`, the index of the `current` one, and `due`, the action that the `f` key runs next. That action may
+be the current row itself or something that must come first. The Sync tab, the Overview tab and the detail panes show
+these lines. The rows come first, so that they do not move when the notes below them change.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +20,12 @@ RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
 
 
 def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
-    """Show the rows, what must not be done, and the remarks and keys of the current one."""
+    """Return the checklist, the `caution` (what must not be done), and the notes and keys of the current step.
+
+    A height of 0 means no limit. If the rows do not fit, only the current one is shown.
+    """
     due = repair.due
-    rows = [_row(repair, position, room.width) for position in range(len(repair.rows))]
+    rows = [_step_line(repair, position, room.width) for position in range(len(repair.rows))]
     if 0 < room.height < len(rows):
         rows = [rows[repair.current]]
     is_own_step = due.title in ("", repair.rows[repair.current].title)
@@ -45,21 +53,23 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
 
 
 def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:
-    """Show the rows where they were, and below them what was repaired."""
-    rows = [_past_row(f" {number}  {row.title}", is_done=row.is_done) for number, row in enumerate(repair.rows, 1)]
+    """Return the completed checklist, if there is room, and below it what was repaired."""
+    rows = [
+        _past_step_line(f" {number}  {row.title}", is_done=row.is_done) for number, row in enumerate(repair.rows, 1)
+    ]
     ending = list(wrap_spans((SPACE, sign(Mark.REPORTED), (f" {repair.says}", TextRole.STRONG)), room.width))
     if rows and room.height > len(rows) + len(ending):
         return [*rows, (), *ending]
     return ending
 
 
-def _past_row(text: str, *, is_done: bool) -> Spans:
+def _past_step_line(text: str, *, is_done: bool) -> Spans:
     if is_done:
         return SPACE, sign(Mark.REPORTED), (text, TextRole.PLAIN)
     return SPACE, (f"–{text}", TextRole.MUTED)
 
 
-def _row(repair: Repair, position: int, width: int) -> Spans:
+def _step_line(repair: Repair, position: int, width: int) -> Spans:
     title, is_done = repair.rows[position]
     text = f" {position + 1}  {title}" if repair.progress else f" {title}"
     if position == repair.current:
@@ -70,5 +80,5 @@ def _row(repair: Repair, position: int, width: int) -> Spans:
             right = ((" f ", TextRole.KEYCAP),)
         return apart((SPACE, ("●", TextRole.HEADING), (text, TextRole.STRONG)), right, width)
     if is_done or position < repair.current:
-        return _past_row(text, is_done=is_done)
+        return _past_step_line(text, is_done=is_done)
     return SPACE, (f"○{text}", TextRole.MUTED)

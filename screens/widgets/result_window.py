@@ -1,4 +1,7 @@
-"""The window with the result of a command or the details of an item, which can be copied and saved."""
+"""The window that shows a command's result or an item's details, and can copy the text or save it.
+
+The caller passes finished lines of (text, style role) pairs. Ctrl+S reveals an input with a suggested file name.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ _LONGEST_STEM = 40
 
 
 class ResultWindow(ReadingWindow):
-    """The window. A file is written only under a name that was shown, is new, and only its owner can read it."""
+    """A scrolling text. It saves only under a name that was shown, to a new file that only its owner can read."""
 
     AUTO_FOCUS = ""
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -50,9 +53,11 @@ class ResultWindow(ReadingWindow):
     ]
 
     def __init__(self, title: str, lines: Sequence[Spans], subject: str | None = None, *, document: str = "") -> None:
-        """Prepare the window. `subject` is an id, which `y` copies in the place of the text.
+        """Prepare the window.
 
-        A `document`, such as a PEM, is copied and saved without the lines around it.
+        Args:
+            subject: An id that `y` copies instead of the text.
+            document: A text, such as a PEM file, that is copied and saved instead of all the lines.
         """
         super().__init__()
         self._lines = lines
@@ -69,7 +74,7 @@ class ResultWindow(ReadingWindow):
         return "y copies", "^s saves", "esc closes"
 
     def compose(self) -> ComposeResult:
-        """The text, and below it the name of the file while it is saved."""
+        """Lay out the text, and below it the file name input, which is visible only while saving."""
         with self._frame:
             yield Static(content(self._lines), markup=False)
             yield VerticalGroup(HorizontalGroup(Static("Save as "), self._file_name), self._note, classes="foot")
@@ -94,7 +99,7 @@ class ResultWindow(ReadingWindow):
         copy_text(self.app, self._text, shown_as=counted(self._text.count("\n"), "line"))
 
     def action_ask_name(self) -> None:
-        """Show the name of the file."""
+        """Show the input for the file name."""
         self._set_saving(saving=True)
 
     def action_leave(self) -> None:

@@ -1,4 +1,8 @@
-"""A list of steps joined by a line; each takes up to three lines, as far as there is room."""
+"""The list of steps in the wizard for a new cluster. Each step takes one to three lines, as room allows.
+
+It is a `Table`, and so has a cursor, a filter and saving, but it draws the lines that a callback returns instead of
+columns. `self._shown` is the base class's list of visible items.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ Step = TypeVar("Step", bound=Hashable)
 
 
 class StepList(Table[Step]):
-    """A table without a heading. `columns` are what is filtered and saved; `lines` returns a step's three lines."""
+    """A table without a heading. `lines` returns a step's three lines; `columns` serve only filters and saving."""
 
     def __init__(self, columns: Sequence[TableColumn[Step]], lines: Callable[[Step], Sequence[Spans]]) -> None:
         super().__init__(columns, lambda step: step, id="steps")

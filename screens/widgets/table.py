@@ -1,6 +1,9 @@
-"""A table with a cursor that stays on its item when the items are refreshed, sorted or filtered.
+"""The table widget of all screens, whose cursor stays on its item across refreshes, sorting and filtering.
 
-The cursor never moves by itself: if a refresh takes its item away, nothing is selected until the user selects again.
+`TableRows` holds, sorts and filters the items, `TableView` draws them, and `Table` adds the cursor, marks and mouse. An
+item is recognized by its *identity*, the result of a function that the screen supplies. The cursor never moves by
+itself: if a refresh removes its item, nothing is selected until the user selects again, so that a command cannot hit
+the wrong row.
 
 `sorted_by` and `filter_texts` are slow with many items; they use no widget, so they can run on a thread.
 """
@@ -68,11 +71,11 @@ def next_order(order: SortOrder | None, name: str) -> SortOrder | None:
 
 @dataclass(frozen=True, slots=True)
 class RowProperties(Generic[Item]):
-    """What a filter can ask about items, beside their columns."""
+    """Lets a filter test properties of items that are not columns, such as a key's age."""
 
     names: Collection[str]
     matching: Callable[[Sequence[Condition], Sequence[Item]], tuple[Sequence[Item], str]]
-    """The items that meet the conditions, and a note about those of which that is unknown."""
+    """Returns the items that meet the conditions, and a note about items for which that is unknown."""
 
 
 class TableRows(Generic[Item]):
@@ -133,7 +136,7 @@ class TableRows(Generic[Item]):
             self.filter_note = f"unknown column in {term}"
 
     def unknown_column(self) -> str | None:
-        """The term of the filter that names no column, and that no row has as text."""
+        """Return the filter term that names a column which does not exist and matches no row as plain text."""
         if self.filter and self._texts:
             return self.filter.unknown_column(self._texts)
         return None
@@ -198,7 +201,7 @@ class TableView(ScrollView, Generic[Item]):
         id: str,
         empty: Sequence[Spans] = (),
     ) -> None:
-        """`identity` identifies an item across refreshes; `empty` is shown if there are no items."""
+        """Create the view. `identity` identifies an item across refreshes; `empty` is shown if there are no items."""
         super().__init__(id=id)
         self.rows: TableRows[Item] = TableRows(tuple(columns))
         self.marked: frozenset[Hashable] = frozenset()
@@ -213,7 +216,7 @@ class TableView(ScrollView, Generic[Item]):
         """Its lines for each width."""
         self._layout: ColumnLayout[Item] = ColumnLayout()
         self._arranged_for = 0, 0
-        self._head_height = _height(columns)
+        self._head_height = _heading_height(columns)
         self._painter = SpanPainter(self)
         self._strips: LRUCache[tuple[int, bool], Strip] = LRUCache(512)
         """Drawn lines by row and whether the cursor is there. Lines of the heading have negative numbers."""
@@ -306,6 +309,7 @@ class TableView(ScrollView, Generic[Item]):
         return self._wrapped_empty[width]
 
     def _measure(self) -> None:
+        """Set the scrollable size to that of the heading and all lines."""
         below = self._line_count or len(self._empty_lines)
         self.virtual_size = Size(self.size.width, self._head_height + below)
 
@@ -316,7 +320,7 @@ class TableView(ScrollView, Generic[Item]):
         if self._empty and not self.rows.items:
             self._head_height = 0
         else:
-            self._head_height = _height(self.rows.columns)
+            self._head_height = _heading_height(self.rows.columns)
         self._layout = lay_out(columns, self.rows.items, self._room)
         self._arranged_for = self.size.width, self._room
 
@@ -389,7 +393,7 @@ class TableView(ScrollView, Generic[Item]):
         return self._painter.strip(spans, self.size.width, over)
 
 
-def _height(columns: Sequence[TableColumn[Any]]) -> int:
+def _heading_height(columns: Sequence[TableColumn[Any]]) -> int:
     """Return the height of the heading."""
     return max((len(column.heading) for column in columns), default=0)
 
@@ -446,7 +450,7 @@ class Table(TableView[Item], can_focus=True):
         id: str,
         empty: Sequence[Spans] = (),
     ) -> None:
-        """`identity` identifies an item across refreshes; `empty` is shown if there are no items."""
+        """Create the table. `identity` identifies an item across refreshes; `empty` is shown without items."""
         super().__init__(columns, identity, id=id, empty=empty)
         self.on_arranged: Callable[[Table[Item]], None] = lambda _: None
         """Called after the sort order or the hidden columns have changed."""
@@ -510,7 +514,7 @@ class Table(TableView[Item], can_focus=True):
             selected = next(iter(self.marked))
             self.marked = frozenset()
         self._arrange()
-        self._place_cursor(selected, asked=self._expects_other_items)
+        self._place_cursor(selected, user_requested=self._expects_other_items)
         self._expects_other_items = False
         self._select_awaited()
 
@@ -530,7 +534,7 @@ class Table(TableView[Item], can_focus=True):
         await self.prepare()
         selected = self._selected_identity
         self.rows.filter_rows()
-        self._place_cursor(selected, asked=True)
+        self._place_cursor(selected, user_requested=True)
         self.on_arranged(self)
 
     def select(self, identity: Hashable) -> bool:
@@ -546,38 +550,41 @@ class Table(TableView[Item], can_focus=True):
         An identity with several parts is also found by its first.
         """
 
-        def listed() -> Hashable:
+        def find_identity() -> Hashable:
             for candidate in map(self._identity, self._shown):
                 if candidate == identity or (isinstance(candidate, tuple) and candidate[:1] == (identity,)):
                     return candidate
             return None
 
-        self._awaited = None if identity is None else listed
+        self._awaited = None if identity is None else find_identity
         self._select_awaited()
 
     def select_result(self, name: str, earlier: Iterable[Item]) -> None:
-        """Select the item that a command gave this name, once it is listed; not a namesake among the `earlier` ones."""
+        """Select the item that a command has just given this name, once it is listed.
+
+        Items in `earlier` that already had the name are ignored.
+        """
         name_of = self.rows.columns[0].text
         namesakes = {self._identity(item) for item in earlier if name_of(item) == name}
 
-        def result() -> Hashable:
+        def find_identity() -> Hashable:
             identities = {self._identity(item) for item in self._shown if name_of(item) == name} - namesakes
             if len(identities) == 1:
                 return identities.pop()
             return None
 
-        self._awaited = result
+        self._awaited = find_identity
         self._select_awaited()
 
     def select_returned(self, returned_ids: Callable[[], Iterable[str]]) -> None:
         """Select the first new item whose identity a running command returns, once it is listed."""
-        earlier = set(map(self._identity, self.rows.items))
+        earlier_identities = set(map(self._identity, self.rows.items))
 
-        def result() -> Hashable:
-            added = set(map(self._identity, self._shown)) - earlier
+        def find_identity() -> Hashable:
+            added = set(map(self._identity, self._shown)) - earlier_identities
             return next((identity for identity in returned_ids() if identity in added), None)
 
-        self._awaited = result
+        self._awaited = find_identity
         self._select_awaited()
 
     def clear(self) -> None:
@@ -588,11 +595,14 @@ class Table(TableView[Item], can_focus=True):
             self.select_when_listed(selected)
 
     def expect_other_items(self) -> None:
-        """The user asked for the next items: if the selected one is not among them, select the one in its place."""
+        """Note that the user asked for different items in the next `show`.
+
+        If the selected item is not among them, the one in its place is selected.
+        """
         self._expects_other_items = True
 
     def keep_selection(self) -> None:
-        """Stop waiting for an item to select."""
+        """Cancel a pending request to select an item once it is listed."""
         self._awaited = None
 
     def _select_awaited(self) -> None:
@@ -624,7 +634,7 @@ class Table(TableView[Item], can_focus=True):
         self.rows.query = query
         self.rows.filter = Filter.parse(query, self.rows.names, properties)
         self.rows.filter_rows()
-        self._place_cursor(selected, asked=True)
+        self._place_cursor(selected, user_requested=True)
 
     def action_move(self, by: int) -> None:
         """Move the cursor by rows. If its item is gone, the next one has its place already."""
@@ -673,6 +683,7 @@ class Table(TableView[Item], can_focus=True):
                 self.post_message(self.Clicked(self))
 
     def _row_at(self, y: int) -> int:
+        """Return the index of the row at a screen line."""
         return y - self._head_height + self.scroll_offset.y
 
     async def _sort_at(self, x: int) -> None:
@@ -683,34 +694,42 @@ class Table(TableView[Item], can_focus=True):
 
     @property
     def _selected_identity(self) -> Hashable:
-        """That of the selected item, even while it is gone: it may come back."""
+        """The identity of the selected item, even while the item is gone, because it may come back."""
         if self.is_selection_gone:
             return self._gone_identity
         return self.current_identity
 
-    def _place_cursor(self, selected: Hashable, *, asked: bool) -> None:
-        """Keep the cursor on its item. Another one takes its place only if the user `asked` for other rows."""
+    def _place_cursor(self, selected: Hashable, *, user_requested: bool) -> None:
+        """Put the cursor back on the item with the identity `selected`, after the rows have changed.
+
+        Args:
+            user_requested: Whether the user caused the change. Only then may another item take the place of a missing
+                one.
+        """
         index = self._index_of(selected, -1)
         is_missing = selected is not None and index < 0
-        self.is_selection_gone = is_missing and (self.lists_targets or bool(self._shown)) and not asked
+        self.is_selection_gone = is_missing and (self.lists_targets or bool(self._shown)) and not user_requested
         self._gone_identity = selected
         if index < 0:
             index = self.cursor
         self.set_reactive(Table.cursor, max(0, min(index, len(self._shown) - 1)))
         self._measure()
-        if asked or not self.shows_newest or self.scroll_offset.y:
+        if user_requested or not self.shows_newest or self.scroll_offset.y:
             self._follow()
         self.redraw()
         self.call_later(self._announce)
 
     def _announce(self) -> None:
-        """Send the message later: one sent while the screen handles a message of this table would be lost."""
+        """Post `Moved`.
+
+        Callers defer this, because a message posted while the screen handles another of this table would be lost.
+        """
         self.post_message(self.Moved(self))
 
-    def _index_of(self, identity: Hashable, otherwise: int) -> int:
+    def _index_of(self, identity: Hashable, default: int) -> int:
         """Return the row of the item with this identity."""
         indexes = (row for row, item in enumerate(self._shown) if self._identity(item) == identity)
-        return next(indexes, otherwise)
+        return next(indexes, default)
 
     def _follow(self) -> None:
         """Scroll just enough to show the cursor."""

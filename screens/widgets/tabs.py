@@ -1,6 +1,7 @@
-"""The tabs that lead to a cluster's screens, marked where there is a problem.
+"""The tab bar of a cluster's screens. A tab shows a status symbol if its screen has a problem.
 
-They are drawn as text. Textual's `Tabs` has a widget for each, and fails if its screen is closed while it opens.
+Each tab is a `UiCommand` that opens a screen, and a screen is named by its *noun*, such as "sync". The tabs are drawn
+as text, because Textual's `Tabs` has a widget for each and fails if its screen is closed while it opens.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from textual.widget import Widget
 
 from hsmctl.base.marks import Mark
 
-_ALL_FIT = 100
-_FOLDED = (BACKUPS.name, TIMELINE.name)
+_MIN_WIDTH_FOR_ALL_TABS = 100
+_OVERFLOW_TABS = (BACKUPS.name, TIMELINE.name)
 """The tabs that move to More on a narrower screen."""
 _MARGIN = 2
 """Cells before the first tab, and after the last that still take a click."""
@@ -35,13 +36,18 @@ class _PlacedTab(NamedTuple):
 
 
 class ViewTabs(Widget):
-    """The tabs of one screen. Its own stays the active one; a click on another opens that one's screen."""
+    """The tab bar of one screen. The active tab never changes; a click on another tab opens that tab's screen."""
 
     DEFAULT_CSS = "ViewTabs { height: 2; text-wrap: nowrap; text-overflow: clip; }"
     ALLOW_SELECT = False
 
     def __init__(self, noun: str, keys: Mapping[UiCommand, str]) -> None:
-        """`noun` names the active tab, More if it has none; `keys` has the tabs, each with its key."""
+        """Create the bar.
+
+        Args:
+            noun: The name of this screen. If it has no tab, the More tab is active.
+            keys: The tabs, each with its keyboard key.
+        """
         super().__init__()
         self._keys = keys
         self._noun = noun
@@ -76,11 +82,11 @@ class ViewTabs(Widget):
 
     @property
     def _narrow(self) -> bool:
-        return self.size.width < _ALL_FIT
+        return self.size.width < _MIN_WIDTH_FOR_ALL_TABS
 
     @property
     def _shown(self) -> list[UiCommand]:
-        return [tab for tab in self._keys if not (self._narrow and tab.name in _FOLDED)]
+        return [tab for tab in self._keys if not (self._narrow and tab.name in _OVERFLOW_TABS)]
 
     def _placed(self) -> Iterator[_PlacedTab]:
         labels = {tab: self._label(tab) for tab in self._shown}

@@ -1,4 +1,7 @@
-"""Style sheets, and our themes, which alone contain literal colours."""
+"""The UI's themes, which are the only place with literal colours, and the paths of its style sheets.
+
+`BaseApp` registers `THEMES`, and adds the CSS variables from `mixed_colours` to every theme, including Textual's own.
+"""
 
 from __future__ import annotations
 
@@ -70,11 +73,15 @@ _MIXED = {
     "warn-tint": ("warning", 0.12, "ansi_default"),
     "bad-tint": ("error", 0.14, "ansi_default"),
 }
-"""Our variables: the colour that is mixed into the background, its share, and the value with 16 colours."""
+"""hsmctl's CSS variables: the theme colour to blend into the background, its share, and a 16-colour fallback."""
 
 
 def default_theme(colours: str | None) -> str:
-    """Return the theme for a terminal with 16 colours or fewer; empty for others."""
+    """Return the theme for a terminal with 16 colours or fewer; empty for others.
+
+    Args:
+        colours: The terminal's colour system as Rich names it.
+    """
     if colours in (None, "standard", "windows"):
         return "ansi-dark"
     return ""
@@ -83,14 +90,14 @@ def default_theme(colours: str | None) -> str:
 def mixed_colours(theme: Theme, variables: Mapping[str, str]) -> dict[str, str]:
     """Return our variables for any theme, also Textual's. They are pale, so that coloured text stays readable."""
 
-    def mixed(colour: str, share: float, ansi: str) -> str:
+    def blend(colour: str, share: float, ansi: str) -> str:
         background = variables["background"]
         tint = variables[colour]
         if not (background.startswith("#") and tint.startswith("#")):
             return ansi
         return Color.parse(background).blend(Color.parse(tint), share).hex
 
-    return {name: theme.variables.get(name) or mixed(*recipe) for name, recipe in _MIXED.items()}
+    return {name: theme.variables.get(name) or blend(*recipe) for name, recipe in _MIXED.items()}
 
 
 def checked_theme(wanted: str) -> str:

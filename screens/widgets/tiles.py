@@ -1,4 +1,8 @@
-"""Lay out HSMs or replicas by zone, as detailed as the room allows."""
+"""Lays out HSMs or tokens by zone as text tiles, in as much detail as the room allows.
+
+A tile is a status symbol, a name and a short note. The Sync tab and the list of problems show them in a detail pane, as
+lines of (text, style role) pairs.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +18,12 @@ from textual.geometry import Size
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shortened
 
-_WIDE = 76
+_MIN_WIDTH_FOR_LINES = 76
 """Width from which a tile can have a line of its own."""
 
 
 class Tile(NamedTuple):
-    """One HSM or replica."""
+    """One HSM or token."""
 
     mark: Mark
     name: str
@@ -28,7 +32,7 @@ class Tile(NamedTuple):
     note: str = ""
     """Something short worth showing, such as the number of keys."""
     why: str = ""
-    """What is wrong with it."""
+    """What is wrong with it; empty if nothing is."""
 
 
 def tile_lines(tiles: Sequence[Tile], room: Size) -> list[Spans]:
@@ -37,25 +41,25 @@ def tile_lines(tiles: Sequence[Tile], room: Size) -> list[Spans]:
     First a line each with its problem, then whole ids by zone, then shorter ids, and at last only the worst ones.
     """
     longest = max((len(tile.name) for tile in tiles), default=0)
-    if any(tile.why for tile in tiles) and len(tiles) <= room.height and room.width >= _WIDE:
+    if any(tile.why for tile in tiles) and len(tiles) <= room.height and room.width >= _MIN_WIDTH_FOR_LINES:
         return _one_per_line(tiles, longest)
-    for width, noted in ((longest, True), (9, True), (9, False), (4, False)):
-        lines = _laid_out(tiles, room.width, width, noted=noted)
+    for width, with_notes in ((longest, True), (9, True), (9, False), (4, False)):
+        lines = _grid_lines(tiles, room.width, width, with_notes=with_notes)
         if len(lines) <= room.height:
             return lines
     worst_first = [tile._replace(group="") for tile in sorted(tiles, key=lambda tile: rank(tile.mark))]
-    return _laid_out(worst_first, room.width, 4, noted=False)[: max(1, room.height)]
+    return _grid_lines(worst_first, room.width, 4, with_notes=False)[: max(1, room.height)]
 
 
-def _laid_out(tiles: Sequence[Tile], room: int, width: int, *, noted: bool) -> list[Spans]:
-    """Lay out tiles with names of at most `width` characters."""
+def _grid_lines(tiles: Sequence[Tile], line_width: int, name_width: int, *, with_notes: bool) -> list[Spans]:
+    """Lay out the tiles by zone in lines of `line_width`, with names of at most `name_width` characters."""
     names = zone_names(tile.group for tile in tiles)
     margin = max((len(name) for name in names.values()), default=0) + 2
-    note = 0
-    if noted:
-        note = max((len(tile.note) for tile in tiles), default=0) + 1
-    size = width + note + 4
-    tiles_per_line = max(1, (room - margin) // size)
+    note_width = 0
+    if with_notes:
+        note_width = max((len(tile.note) for tile in tiles), default=0) + 1
+    tile_width = name_width + note_width + 4
+    tiles_per_line = max(1, (line_width - margin) // tile_width)
     lines: list[Spans] = []
     for group, name in names.items():
         members = [tile for tile in tiles if tile.group == group]
@@ -63,7 +67,7 @@ def _laid_out(tiles: Sequence[Tile], room: int, width: int, *, noted: bool) -> l
             head = name if start == 0 else ""
             spans: list[Span] = [(f" {head.ljust(margin - 1)}", TextRole.MUTED)]
             for tile in members[start : start + tiles_per_line]:
-                spans += _tile(tile, width, note)
+                spans += _tile_spans(tile, name_width, note_width)
             lines.append(tuple(spans))
     return lines
 
@@ -72,18 +76,22 @@ def _one_per_line(tiles: Sequence[Tile], width: int) -> list[Spans]:
     """Show a line for each tile: its zone if that changes, its note, what is wrong."""
     names = zone_names(tile.group for tile in tiles)
     margin = max(map(len, names.values())) + 2
-    note = max(len(tile.note) for tile in tiles) + 1
+    note_width = max(len(tile.note) for tile in tiles) + 1
     lines: list[Spans] = []
     for above, tile in zip(chain((None,), tiles), tiles, strict=False):
         head = names[tile.group]
         if above and above.group == tile.group:
             head = ""
-        spans = ((f" {head.ljust(margin - 1)}", TextRole.MUTED), *_tile(tile, width, note), (tile.why, TextRole.PLAIN))
+        spans = (
+            (f" {head.ljust(margin - 1)}", TextRole.MUTED),
+            *_tile_spans(tile, width, note_width),
+            (tile.why, TextRole.PLAIN),
+        )
         lines.append(spans)
     return lines
 
 
-def _tile(tile: Tile, width: int, note: int) -> Iterable[Span]:
+def _tile_spans(tile: Tile, width: int, note_width: int) -> Iterable[Span]:
     if width > 4:
         name = shortened(tile.name, width)
     else:
@@ -93,6 +101,6 @@ def _tile(tile: Tile, width: int, note: int) -> Iterable[Span]:
         name_role = role(tile.mark)
     yield sign(tile.mark)
     yield f" {name.ljust(width)}", name_role
-    if note:
-        yield tile.note.rjust(note), TextRole.MUTED
+    if note_width:
+        yield tile.note.rjust(note_width), TextRole.MUTED
     yield "  ", TextRole.PLAIN

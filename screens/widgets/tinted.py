@@ -1,4 +1,8 @@
-"""A detail pane in which single lines have a tinted background."""
+"""A text pane in which single lines have a tinted background, for example to highlight a failure.
+
+A line is a tuple of (text, style role) pairs. `tinted` marks lines by putting an empty text with a role in front, and
+`TintedDetail` turns that marker into a background. Other panes ignore it.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ _TINTS = {
 
 
 def tinted(lines: Iterable[Spans], tone: TextRole) -> list[Spans]:
-    """Give lines the background that belongs to a role."""
+    """Mark lines to be drawn on the background that belongs to the role `tone`."""
     return [(("", tone), *line) for line in lines]
 
 

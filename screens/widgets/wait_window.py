@@ -1,7 +1,8 @@
-"""The window that covers a screen from the first key of a change to its end.
+"""The modal window that covers a screen while a change is prepared, from its first key to its start.
 
-It says what is being read, and opens the windows of the change. Keys pressed while none of them is open are kept for
-the next one, so that they never reach the screen below.
+It says what is being read, and opens the change's other windows, such as the form and the plan, on top of itself. Keys
+pressed while none of those is open are held for the next one, so that they never reach the screen below. The CSS class
+`COVER` tells the key queue to do so.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ from hsmctl.base.marks import Mark
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp
 
-_QUIET = 0.2
+_APPEAR_DELAY = 0.2
 """Seconds after which the window becomes visible, so that it does not flash."""
 
 Result = TypeVar("Result")
 
 
 class WaitWindow(ModalScreen[None]):
-    """The window. What opens it must call `leave` at the end."""
+    """The cover, which stays invisible unless a wait takes long. Whoever opens it must call `leave` at the end."""
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
@@ -58,7 +59,7 @@ class WaitWindow(ModalScreen[None]):
             self.dismiss(None)
 
     def compose(self) -> ComposeResult:
-        """One line."""
+        """Lay out the one line that says what is awaited."""
         self.say(self._what, "esc cancel")
         yield self._frame
 
@@ -74,7 +75,7 @@ class WaitWindow(ModalScreen[None]):
 
     async def wait(self, answer: Awaitable[Result]) -> Result | None:
         """Return the answer, or None if escape was pressed first."""
-        timer = self.set_timer(_QUIET, lambda: self.remove_class("-unseen"))
+        timer = self.set_timer(_APPEAR_DELAY, lambda: self.remove_class("-unseen"))
         working = asyncio.ensure_future(answer)
         escaped = asyncio.get_running_loop().create_future()
         self._escaped = escaped

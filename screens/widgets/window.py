@@ -1,4 +1,8 @@
-"""What windows share: their frame and buttons, the base of those that are only read, and the window with a text."""
+"""The base classes and shared parts of the UI's windows, which are modal screens.
+
+`Window` closes safely when other windows are above it, `Frame` is the scrolling border with keyboard hints, and
+`ReadingWindow` is the base of windows that a click outside closes. `TextWindow` shows a fixed text.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from hsmctl.base.text_format import printable
 Result = TypeVar("Result")
 
 SHORT = [(0, "-short"), (36, "-tall")]
-"""The CSS classes that a window gets from a height of the terminal on."""
+"""Textual's vertical breakpoints: a window has the class `-short` below 36 lines, and `-tall` from there on."""
 
 
 class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
@@ -34,7 +38,7 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
         self.name_keys(keys)
 
     def name_keys(self, keys: Sequence[str]) -> None:
-        """Show these keys, each with what it does."""
+        """Show these keyboard hints, such as "esc cancel", in the lower border."""
         self._keys = keys
         self._draw_edge()
 
@@ -91,7 +95,7 @@ class ReadingWindow(Window[None]):
 
 
 class TextWindow(ReadingWindow):
-    """The window; it closes without a result."""
+    """A scrolling window with a title and a fixed text."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,d,enter", "dismiss(None)", "close", show=False),
@@ -99,14 +103,14 @@ class TextWindow(ReadingWindow):
     ]
 
     def __init__(self, title: str, lines: Sequence[Spans], subject: str | None = None) -> None:
-        """`subject` is what `y` copies."""
+        """Create the window. `subject` is the id that `y` copies, if there is one."""
         super().__init__()
         self._heading = title
         self._text = content(lines)
         self._subject = subject
 
     def compose(self) -> ComposeResult:
-        """The title and the text."""
+        """Lay out the title and the text."""
         with VerticalScroll() as window:
             window.border_title = Content(self._heading)
             window.border_subtitle = "y copies · esc closes" if self._subject else "esc closes"
