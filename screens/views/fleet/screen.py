@@ -1,4 +1,9 @@
-"""All clusters with the worst first, the tokens beside them, their problems, and details of the selected one."""
+"""The fleet screen: all clusters and PKCS#11 tokens, their problems, and details of the selected row.
+
+It draws the shared state of a `SessionGroup`, which has one session for each context and region. As the first screen of
+the UI it must appear quickly: `body` lays out only the banner (the verdict) and the list, `add_panes` mounts the rest
+later, and slow imports happen inside methods. Until AWS answers, it shows the state that the previous run saved.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +62,7 @@ _REST_SECONDS = 0.08
 
 
 class FleetScreen(OverallScreen):
-    """The first screen."""
+    """A table of clusters and tokens above a table of problems. Commands act on the table that has the focus."""
 
     CSS_PATH = None
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, CHECK, CREATE, NEW)
@@ -113,7 +118,7 @@ class FleetScreen(OverallScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands in the key line."""
+        """Return the commands for the footer."""
         if self.token:
             return OPEN._replace(label="keys"), NEW, FILTER, MORE
         if not self._sessions.uses_aws:
@@ -148,14 +153,14 @@ class FleetScreen(OverallScreen):
             event.refresh_styles = False  # they were applied a moment ago
 
     def move(self, sessions: SessionGroup) -> None:
-        """Show other contexts or regions."""
+        """Switch to another group of sessions, after the user has changed the context or region."""
         self._sessions = sessions
         self._last_known = _last_known_state(sessions)
         self.clusters.show((), ())
         self.update_data(sessions.fleet)
 
     def show(self) -> None:
-        """Show the data once there is any; until then, what was last known."""
+        """Show the current data, or the state saved by the previous run until AWS has answered."""
         fleet = self.fleet
         now = self.session.connection.clock.now
         if fleet.answered:
@@ -174,7 +179,7 @@ class FleetScreen(OverallScreen):
         self.call_after_refresh(self._show_selected_cluster)
 
     def on_resize(self) -> None:
-        """Choose between tiles and lines."""
+        """Redraw the selected cluster, whose HSMs appear as tiles or lines depending on the size."""
         self._show_selected_cluster()
 
     @on(Table.Moved, "#clusters, #attention")
@@ -205,6 +210,10 @@ class FleetScreen(OverallScreen):
         self._selected.show(cluster, self.fleet, self.session.connection.clock.now(), room)
 
     def _show_answers(self, fleet: FleetState) -> None:
+        """Fill the banner, both tables and the figures once AWS has answered or failed.
+
+        If an error leaves nothing to list, it takes the place of the list and is not repeated among the problems.
+        """
         from hsmctl.screens.state.cluster_verdict import STOPPED
         from hsmctl.screens.views.fleet.panels import FleetPanels
         from hsmctl.screens.views.fleet.table import fleet_columns, fleet_verdict, worst_first
@@ -239,7 +248,10 @@ class FleetScreen(OverallScreen):
         self.clusters.redraw()
 
     def _in_context_of(self, error: HsmctlError, advice: str) -> str:
-        """Return the advice for the context in which the error occurred; unchanged if that is not known."""
+        """Add the options of the context in which `error` occurred to the commands in `advice`.
+
+        The advice is returned unchanged if that context is not known.
+        """
         if self.cluster or not self._sessions.many:
             return self.runnable(advice)
         for session in self._sessions.members:
@@ -278,26 +290,26 @@ class FleetScreen(OverallScreen):
             self.hsmctl_app.go("overview", self.cluster)
 
     async def action_fix(self) -> None:
-        """Open the step of the problem that is explained, and select its cluster first."""
+        """Open the fix for the problem that the panel explains, after selecting its cluster."""
         explained = self._problems_panel.table.current
         if explained and explained.cluster and not self._on_problems:
             self.clusters.select(explained.cluster.cluster_id)
         await super().action_fix()
 
     def _problem_keys(self, problem: Problem, width: int) -> Spans:
-        """Offer enter only if it leads to the problem's cluster."""
+        """Return the keyboard hints for a problem. Enter is offered only if it leads to the problem's cluster."""
         return problem_keys(problem, width, opens=self.problem is not None)
 
     @on(Table.Moved)
     def _explain_problem(self) -> None:
-        """Explain the problem that `f` is about."""
+        """Make the problem panel explain the problem that the `f` key would fix."""
         problems = self._problems_panel.table
         if not self._on_problems and problems.rows.items:
             problems.select((self.problem or problems.rows.items[0]).identity)
         problems.explain_again()
 
     def on_descendant_focus(self, event: DescendantFocus) -> None:
-        """Note which list is meant; a command line or a window does not change that."""
+        """Remember which of the two tables has the focus. Focusing the command line or a window changes nothing."""
         if isinstance(event.widget, Table) and self._on_problems != (event.widget is self._problems_panel.table):
             self._on_problems = not self._on_problems
             self._explain_problem()
@@ -323,6 +335,7 @@ def _identity(row: Cluster | ShownToken) -> Hashable:
 
 
 def _last_known_state(sessions: SessionGroup) -> LastKnown | None:
+    """Return the state saved by the previous run; None with several sessions or without AWS."""
     if sessions.many or not sessions.uses_aws:
         return None
     return read_last_known(sessions.members[0].connection)
