@@ -244,7 +244,11 @@ class KmsScreen(BaseScreen):
         return [((f"  {values[name][0]}", TextRole.STRONG),) for name in ("store", "kms_key") if name in values]
 
     async def _ask(self) -> KmsKeyList:
-        """Read and show the key stores before the keys, which take longer and need more rights."""
+        """Read and show the key stores, then return the keys, which take longer and need more permissions.
+
+        The stores are also shared with the other screens. The epoch, a counter of changes, lets the session drop them
+        if they are outdated by then.
+        """
         connection = self.session.connection
         epoch = self.session.epoch
         self._stores = await call(lambda: connection.key_stores.all())

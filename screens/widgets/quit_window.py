@@ -1,7 +1,7 @@
 """The window that asks for confirmation before quitting while changes are still running.
 
 It lists each running operation with the shell command that resumes it, and each background command whose result is not
-known yet. The app quits only if it returns True.
+known yet.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The screen combines three sources. The *listing* of keys comes from the PKCS#11 library if there is one. The *reports*
 come later from `cloudhsm-cli`, which alone knows owners and sharing. The last sync check says whether every HSM has
-each key.
+each key. The session's *epoch* is a counter that rises whenever a change makes earlier reads outdated.
 
 The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the rows marked with the space bar, or else
 the row under the cursor. A row's `halves` are its PKCS#11 objects, and its `violations` are broken rules of `hsmctl key

@@ -422,7 +422,11 @@ class NetScreen(ClusterBaseScreen):
 
     @work(group="net", exclusive=True)
     async def read(self) -> None:
-        """Read and explain the network in the background; the old result stays until then."""
+        """Read and analyze the network in the background; the old result stays until then.
+
+        Probe results are kept only if no path's verdict has changed and the session's epoch, a counter that rises
+        whenever a change makes earlier reads outdated, is still the same.
+        """
         self._show_activity("reading")
         try:
             reachability = await read_paths(self.session, self.cluster, self._added_clients)
