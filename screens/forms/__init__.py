@@ -1,1 +1,4 @@
-"""What the form of each job asks and offers. No widgets: `job.py` says how to write one."""
+"""Declares the forms with which the terminal UI runs shell commands: their fields, labels and suggestions.
+
+There are no widgets here. `registry.py` chooses the form for a command, and `job.py` shows how to write one.
+"""

@@ -1,4 +1,10 @@
-"""The forms that give access to a cluster: a user, and a client host."""
+"""The UI's forms for `user create` and `client add`.
+
+Each of the two functions gets the `FormSituation` (the command's fields and what the screen knows) and returns a
+`Layout`, a function that builds the form from the current values after every key press. A `Pick` is one choice with its
+label, a `rare` field is folded under "Advanced", `usual` says what an empty field means, and `fixed` values go to the
+command without being shown.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +22,7 @@ from hsmctl.host.rules.user import HsmUser, check_name
 
 _ROLES = (Pick("crypto-user", "Crypto user"), Pick("admin", "Admin"))
 _TYPED = "typed"
+"""The choice for a password that is not generated, but typed or taken from the context."""
 _STORES = (
     Pick("secretsmanager", "Secrets Manager", "generate one and save it"),
     Pick("ssm", "Parameter Store", "generate one and save it"),
@@ -39,18 +46,18 @@ def create_user(situation: Situation) -> Layout:
         if source := context.password_source(name):
             usual_password = Pick(_TYPED, "From the context", f"{source.kind}:{'/'.join(source.where)}")
         store = first(values, "store") or _TYPED
-        places = {
+        default_locations = {
             "secretsmanager": f"hsm/{cluster_name}/{name}",
             "ssm": f"/hsm/{cluster_name}/{name}",
             "file": f"{name or 'user'}.password",
             "keyring": f"hsm-{cluster_name}/{name}",
         }
-        place = Field(
+        location_field = Field(
             name="place",
             label="Save it as",
             kind=FieldKind.FILE if store == "file" else FieldKind.TEXT,
             help="If a password is there already, the user gets that one.",
-            suggested=places.get(store, ""),
+            suggested=default_locations.get(store, ""),
             required=True,
             hidden=store == _TYPED,
         )
@@ -64,7 +71,7 @@ def create_user(situation: Situation) -> Layout:
             replace(form["name"], picks=(), help=name_help, remark=_name_remark(name, users)),
             replace(form["role"], help=role_help).choosing(_ROLES),
             store_field.choosing((usual_password, *_STORES)),
-            place,
+            location_field,
             *_cluster_field(situation),
             replace(form["admin"], label="Log in as", rare=True),
             replace(form["admin_key"], rare=True),
@@ -78,6 +85,7 @@ def create_user(situation: Situation) -> Layout:
 
 
 def _name_remark(name: str, users: dict[str, HsmUser]) -> tuple[Mark, str] | None:
+    """Return the error to show below the name if it is taken or invalid; else None."""
     if name in users:
         return Mark.BAD, "A user with this name exists"
     try:
@@ -123,22 +131,22 @@ def add_client(situation: Situation) -> Layout:
             form["client_cert"],
             form["client_key"],
         )
-        about = "Allows the host in the security group, configures its client and tests the connection."
+        introduction = "Allows the host in the security group, configures its client and tests the connection."
         note = ""
         if is_new:
             note = f"{name} is saved in the context {context.name} when its plan is shown."
-        return replace(form, help=about, fields=fields, note=note)
+        return replace(form, help=introduction, fields=fields, note=note)
 
     return layout
 
 
 def takes_new_hosts(context: Context) -> bool:
-    """Return whether the context stands in the configuration file, where a host can be added to it."""
+    """Return whether hosts can be added to the context: it must be a named AWS context, not the lab's."""
     return bool(context.name) and context.kind is ContextKind.AWS
 
 
 def new_host_fields(name: str) -> tuple[Field, ...]:
-    """Return the fields that say how a host is reached which the context lacks."""
+    """Return the fields that describe how to reach a host that the context does not have yet."""
     address_help = "Name, address or alias, as for ssh: [USER@]HOST."
     source_help = "Its instance, network interface or address in AWS."
     return (

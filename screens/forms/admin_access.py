@@ -1,4 +1,9 @@
-"""The fields for an approval and for an admin's MFA key, which are in sight only where a change needs them."""
+"""Unfolds a form's fields for a quorum approval and for an admin's MFA key when the change needs them.
+
+Most forms keep these fields under "Advanced". `read_admin_needs` finds out whether a quorum guards the change and which
+admins use MFA, and `with_admin_fields` wraps the form's `Layout` (the function that builds it from its values)
+accordingly. The field `bundle` names the file in which approvers sign the request.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +31,21 @@ _SERVICES = {
     "quorum": QuorumTopic.QUORUM,
     "mtls": QuorumTopic.CLUSTER,
 }
-"""The quorum that guards the changes of each noun."""
+"""The quorum that guards a command's changes, by the first word of the command."""
 
 
 class AdminNeeds(NamedTuple):
     """What a change needs besides a password."""
 
     approvals: int = 0
+    """The number of approvals that the quorum requires; 0 without a quorum."""
     approvers: Sequence[str] = ()
     """Who can approve; empty if that is not known."""
     keyless_admins: frozenset[str] = frozenset()
     """The admins with MFA whose key the settings do not name."""
 
     def keyless_admin(self, form: Form, values: FieldValues) -> str:
-        """Return the admin who logs in, if the form must ask for its MFA key."""
+        """Return the admin who logs in if the form must ask for their MFA key; else an empty string."""
         if form.field("admin"):
             admin = first(values, "admin") or ADMIN_NAME
         else:
@@ -84,36 +90,36 @@ def _key_approvals(situation: Situation) -> int:
 
 
 def with_admin_fields(layout: Layout, situation: Situation) -> Layout:
-    """Bring the approval file and the MFA key into sight if the change needs them; runs on a thread."""
+    """Return a layout that shows the approval file and the MFA key if needed. Call it on a thread."""
     needs = read_admin_needs(situation)
     if not (needs.approvals or needs.keyless_admins):
         return layout
     file_name = _free_file_name("-".join(situation.form.path))
 
-    def fitted_field(field: Field, values: FieldValues) -> Field:
+    def unfold_if_needed(field: Field, values: FieldValues) -> Field:
         if field.name == "bundle" and needs.approvals:
             return _approval_field(field, needs, file_name)
         if field.name == "admin_key" and needs.keyless_admins:
             admin = needs.keyless_admin(situation.form, values)
             remark = (Mark.ATTENTION, f"{admin} logs in with MFA") if admin else None
             usual = "the file with the key" if admin else field.usual
-            about = "File with the private key, or a pkcs11: URI."
-            return replace(field, rare=False, remark=remark, usual=usual, help=about)
+            help_text = "File with the private key, or a pkcs11: URI."
+            return replace(field, rare=False, remark=remark, usual=usual, help=help_text)
         return field
 
-    def fitted_layout(values: FieldValues) -> Form:
+    def layout_with_admin_fields(values: FieldValues) -> Form:
         form = layout(values)
-        return replace(form, fields=tuple(fitted_field(field, values) for field in form.fields))
+        return replace(form, fields=tuple(unfold_if_needed(field, values) for field in form.fields))
 
-    return fitted_layout
+    return layout_with_admin_fields
 
 
 def _approval_field(field: Field, needs: AdminNeeds, file_name: str) -> Field:
-    says = f"Needs {counted(needs.approvals, 'approval')}"
+    remark = f"Needs {counted(needs.approvals, 'approval')}"
     if needs.approvers:
-        says += f" among {listed(needs.approvers, 4)}"
-    about = "hsmctl writes the request to this file, and waits until the approvers have signed it."
-    return replace(field, rare=False, suggested=file_name, help=about, remark=(Mark.ATTENTION, says))
+        remark += f" among {listed(needs.approvers, 4)}"
+    help_text = "hsmctl writes the request to this file, and waits until the approvers have signed it."
+    return replace(field, rare=False, suggested=file_name, help=help_text, remark=(Mark.ATTENTION, remark))
 
 
 def _free_file_name(stem: str) -> str:

@@ -1,4 +1,9 @@
-"""The form for the settings that a plan or an error advises, in the place of their `config set` commands."""
+"""Builds and applies the form that replaces `hsmctl config set` commands advised by a plan or an error.
+
+Such a command may have `Blank` words that the user must supply: a value such as `FILE`, or a name in a key such as
+`tokens.NAME.password`. Each blank becomes a field, and a command without blanks becomes a check box.
+`frame/settings_prompt.py` opens the form on ctrl+s.
+"""
 
 from __future__ import annotations
 
@@ -20,28 +25,34 @@ _PASSWORD_HELP = "Its place, never the password: secretsmanager:NAME, ssm:NAME o
 
 
 def settings_form(commands: Sequence[Command]) -> Form:
-    """Return a field for each word that these commands leave open, and a box for each command that is complete."""
-    fields = {field.name: field for command in commands for field in _fields(command)}
-    about = "What you leave empty stays as it is."
+    """Return a form with a field for each blank in these commands, and a check box for each complete one."""
+    fields = {field.name: field for command in commands for field in _command_fields(command)}
+    introduction = "What you leave empty stays as it is."
     if len(commands) == 1:
-        about = "Fill in what the advice leaves open."
+        introduction = "Fill in what the advice leaves open."
         fields = {name: replace(field, required=field.kind is not FieldKind.FLAG) for name, field in fields.items()}
     return Form(
-        path=("save",), title="Save settings", help=about, fields=tuple(fields.values()), changes=False, plans=False
+        path=("save",),
+        title="Save settings",
+        help=introduction,
+        fields=tuple(fields.values()),
+        changes=False,
+        plans=False,
     )
 
 
 def set_advised(commands: Sequence[Command], values: FieldValues, file: ConfigFile, context: str) -> None:
-    """Make the settings of the commands whose fields are filled in, in the context with this name.
+    """Set in `file`, in the context named `context`, the values of the commands whose fields are filled in.
 
-    Raises:
-        UsageError: none is filled in, one only in part, or a value is invalid.
+    Raises UsageError if no command is filled in, one only in part, or a value is invalid.
     """
-    chosen = [command for command in commands if any(first(values, field.name) for field in _fields(command))]
-    if not chosen:
+    filled_commands = [
+        command for command in commands if any(first(values, field.name) for field in _command_fields(command))
+    ]
+    if not filled_commands:
         raise UsageError("Nothing to save", "fill in a field, or press esc")
-    for command in chosen:
-        for field in _fields(command):
+    for command in filled_commands:
+        for field in _command_fields(command):
             if not first(values, field.name):
                 raise UsageError(field.label, "a value is required")
         for key, advised_value in settings_in(command).items():
@@ -53,25 +64,25 @@ def set_advised(commands: Sequence[Command], values: FieldValues, file: ConfigFi
                 raise UsageError(setting_label(key), error.why) from error
 
 
-def _fields(command: Command) -> Iterator[Field]:
+def _command_fields(command: Command) -> Iterator[Field]:
     settings = settings_in(command)
-    open_sections = dict.fromkeys(filter(None, map(_open_section, settings)))
+    open_sections = dict.fromkeys(filter(None, map(_prefix_up_to_blank, settings)))
     for section in open_sections:
         noun = section.split(".")[-2].removesuffix("s")
         yield Field(name=section, label=label_text(noun), help=f"The name of the {noun}.")
     blanks = {key: value for key, value in settings.items() if isinstance(value, Blank)}
     for key, blank in blanks.items():
-        says = _HELP.get(key, f"Write it like {blank}.")
+        help_text = _HELP.get(key, f"Write it like {blank}.")
         if blank == PASSWORD_SOURCE:
-            says = _PASSWORD_HELP
+            help_text = _PASSWORD_HELP
         kind = FieldKind.FILE if blank == FILE else FieldKind.TEXT
-        yield Field(name=key, kind=kind, label=setting_label(key), help=says)
+        yield Field(name=key, kind=kind, label=setting_label(key), help=help_text)
     if not (blanks or open_sections):
         yield Field(name=" ".join(command.arguments), kind=FieldKind.FLAG, label="Set", help=settings_in_words(command))
 
 
-def _open_section(key: str) -> str:
-    """Return the beginning of a key up to the name that it leaves open, such as `tokens.NAME`; else empty."""
+def _prefix_up_to_blank(key: str) -> str:
+    """Return a dotted key up to its blank name, such as `tokens.NAME`; empty if it has no blank."""
     parts = key.split(".")
     for index, part in enumerate(parts[:-1]):
         if part in BLANKS:
@@ -80,8 +91,8 @@ def _open_section(key: str) -> str:
 
 
 def _typed_key(key: str, values: FieldValues) -> str:
-    """Return a key with the typed name in the place of the one that it leaves open."""
-    section = _open_section(key)
+    """Return the dotted key with its blank name replaced by what the user typed."""
+    section = _prefix_up_to_blank(key)
     if not section:
         return key
     group = section.split(".")[:-1]

@@ -1,4 +1,13 @@
-"""The forms that buy HSMs: add some, create a cluster, restore one from a backup."""
+"""The UI's forms for `hsm add` and `cluster up`, which creates, finishes or restores a cluster.
+
+Each form function gets the `FormSituation` (the command's fields and what the screen knows) and returns a `Layout`, a
+function that builds the form from the current values after every key press. These forms also show what the new HSMs
+cost.
+
+A `Pick` is one choice with its label, a `rare` field is folded under "Advanced", `usual` says what an empty field
+means, and `fixed` values go to the command without being shown. A cluster's *table* is its own section in the
+configuration file, with its client hosts and CA file.
+"""
 
 from __future__ import annotations
 
@@ -42,42 +51,43 @@ def add_hsm(situation: Situation) -> Layout:
     context = situation.context
 
     def layout(values: FieldValues) -> Form:
-        count = _count(first(values, "count") or "1")
-        chosen = first(values, "zones") or _BALANCED
+        count = _parse_hsm_count(first(values, "count") or "1")
+        chosen_zone = first(values, "zones") or _BALANCED
         balanced = Pick(_BALANCED, "Balanced", "the plan names the AZ")
-        zones = replace(form["zones"], label="AZ", help="Balanced takes the AZs with the fewest HSMs.")
-        number = _number_field(form["count"], values, label="Number", suggested="1")
-        number = replace(number, default="1", help="They are created one after the other.", hidden=is_first)
+        zone_field = replace(form["zones"], label="AZ", help="Balanced takes the AZs with the fewest HSMs.")
+        count_field = _number_field(form["count"], values, label="Number", suggested="1")
+        count_field = replace(count_field, default="1", help="They are created one after the other.", hidden=is_first)
         fixed: FieldValues = {"zones": ()}
-        if chosen != _BALANCED:
-            fixed = {"zones": (chosen,) * count, "count": ()}
+        if chosen_zone != _BALANCED:
+            fixed = {"zones": (chosen_zone,) * count, "count": ()}
         return replace(
             form,
             help=f"{cluster.name or cluster.cluster_id} has {counted(len(cluster.hsms), 'HSM')}.",
-            fields=(zones.choosing((balanced, *zone_picks(cluster))), number),
-            note=_cost(context, count, len(cluster.hsms)),
+            fields=(zone_field.choosing((balanced, *zone_picks(cluster))), count_field),
+            note=_cost_note(context, count, len(cluster.hsms)),
             fixed=fixed,
         )
 
     return layout
 
 
-def _count(text: str) -> int:
-    """Return the number of HSMs that was typed; 0 if it is none."""
+def _parse_hsm_count(text: str) -> int:
+    """Return the number of HSMs that was typed; 0 if the text is not a valid number."""
     if re.fullmatch(r"[0-9]{1,2}", text) and int(text) <= _MOST_HSMS:
         return int(text)
     return 0
 
 
 def _number_field(field: Field, values: FieldValues, *, label: str, suggested: str) -> Field:
+    """Return a required field for a number of HSMs, with an error below it while its value is invalid."""
     text = first(values, field.name)
     remark = None
-    if text and not _count(text):
+    if text and not _parse_hsm_count(text):
         remark = (Mark.BAD, f"Type a number from 1 to {_MOST_HSMS}")
     return replace(field, label=label, suggested=suggested, required=True, usual="", remark=remark, check=lambda _: "")
 
 
-def _cost(context: Context, count: int, present: int = 0) -> str:
+def _cost_note(context: Context, count: int, present: int = 0) -> str:
     """Return what so many new HSMs cost in a cluster that has `present` ones."""
     if count <= 0:
         return ""
@@ -89,13 +99,14 @@ def _cost(context: Context, count: int, present: int = 0) -> str:
 
 
 def cluster_up(situation: Situation) -> Layout:
-    """Restore a cluster from the backup that is given, finish the cluster that is named, or create a new one."""
+    """Return the form that restores a given backup, finishes a named cluster, or creates a new one."""
     if "backup" in situation.typed:
-        return _restore(situation)
-    return _create(situation)
+        return _restore_layout(situation)
+    return _create_or_finish_layout(situation)
 
 
-def _restore(situation: Situation) -> Layout:
+def _restore_layout(situation: Situation) -> Layout:
+    """Return the form that creates a cluster from the backup that was typed or selected."""
     form = situation.form
     context = situation.connection.context
     backup_id = first(situation.typed, "backup")
@@ -125,9 +136,9 @@ def _restore(situation: Situation) -> Layout:
             subnets,
             *(replace(field, rare=True) for field in advanced),
         )
-        about = "The new cluster gets the backup's users and keys, and needs a client host of its own."
-        cost = _cost(context, _count(first(values, "hsms")))
-        return replace(form, title="Restore to a new cluster", help=about, fields=fields, note=cost)
+        introduction = "The new cluster gets the backup's users and keys, and needs a client host of its own."
+        cost = _cost_note(context, _parse_hsm_count(first(values, "hsms")))
+        return replace(form, title="Restore to a new cluster", help=introduction, fields=fields, note=cost)
 
     return layout
 
@@ -162,29 +173,30 @@ def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
     return hosts, host, *(replace(field, hidden=is_known or not name) for field in new_host_fields(name))
 
 
-def _create(situation: Situation) -> Layout:
+def _create_or_finish_layout(situation: Situation) -> Layout:
+    """Return the form for a new cluster; for an existing one, it shows only the fields of the remaining steps."""
     form = situation.form
     context = situation.connection.context
     given_name = first({**situation.typed, **situation.filled}, "name")
     existing = _find_cluster(given_name, situation)
     own_secrets = context.conveniences.own_secrets
-    authorities = _authorities(context, _ca_tokens(situation))
+    authorities = _ca_kind_picks(context, _ca_tokens(situation))
     has_roots = bool(context.hardware_roots)
     roots_usual = "that of the context" if has_roots else "needed to verify the HSM"
     subnets = replace(form["subnets"], hidden=True)
     title = "Finish the cluster"
-    about = "Does all that is still missing before applications can use the cluster."
+    introduction = "Does all that is still missing before applications can use the cluster."
     if existing is None:
         subnets = _subnets_field(situation, None)
         title = "New cluster"
-        about = "Creates, initializes and activates a cluster, and sets up its users and client hosts."
+        introduction = "Creates, initializes and activates a cluster, and sets up its users and client hosts."
 
     def layout(values: FieldValues) -> Form:
         if existing:
             values = {**values, "name": (given_name,)}
         is_new = existing is None and not first(values, "backup")
-        signs = is_new or (existing is not None and needs_signature(existing))
-        activates = is_new or (existing is not None and needs_activation(existing))
+        will_sign = is_new or (existing is not None and needs_signature(existing))
+        will_activate = is_new or (existing is not None and needs_activation(existing))
         name = replace(_name_field(situation, values), hidden=existing is not None)
         mode = replace(
             form["mode"],
@@ -193,7 +205,12 @@ def _create(situation: Situation) -> Layout:
         )
         roots = [
             replace(
-                form[root], setting="hardware_roots", label=label, usual=roots_usual, hidden=not signs, rare=has_roots
+                form[root],
+                setting="hardware_roots",
+                label=label,
+                usual=roots_usual,
+                hidden=not will_sign,
+                rare=has_roots,
             )
             for root, label in (("aws_root", "AWS root"), ("manufacturer_root", "Vendor root"))
         ]
@@ -202,7 +219,7 @@ def _create(situation: Situation) -> Layout:
             setting="*passwords.admin",
             label="Save admin password",
             help=_SINK_HELP,
-            hidden=not activates,
+            hidden=not will_activate,
             rare=True,
         )
         if not (own_secrets or "admin" in context.passwords):
@@ -210,33 +227,36 @@ def _create(situation: Situation) -> Layout:
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
         own_ca = _own_ca_field(context, values)
         gets_table = True
-        if named := _find_cluster(first(values, "name"), situation):
-            has_table = named.name in context.cluster or named.cluster_id in context.cluster
-            gets_table = needs_signature(named) and not has_table and "signed_cert" not in situation.typed
-        of_creation = ("hsm_type", "network_type", "retention", "tags")
+        if named_cluster := _find_cluster(first(values, "name"), situation):
+            has_table = named_cluster.name in context.cluster or named_cluster.cluster_id in context.cluster
+            gets_table = needs_signature(named_cluster) and not has_table and "signed_cert" not in situation.typed
+        creation_field_names = ("hsm_type", "network_type", "retention", "tags")
         fields = (
             name,
             _number_field(form["hsms"], values, label="HSMs", suggested="2"),
             mode.choosing(_MODES),
             subnets,
-            *(replace(field, hidden=field.hidden or not signs) for field in _ca_fields(situation, authorities, values)),
-            replace(own_ca, hidden=own_ca.hidden or not (signs and gets_table)),
+            *(
+                replace(field, hidden=field.hidden or not will_sign)
+                for field in _ca_fields(situation, authorities, values)
+            ),
+            replace(own_ca, hidden=own_ca.hidden or not (will_sign and gets_table)),
             *(replace(field, hidden=field.hidden or not gets_table) for field in _host_fields(context, values)),
             *roots,
             sink,
             backup,
-            *(replace(form[each], rare=True, hidden=existing is not None) for each in of_creation),
-            *(replace(form[each], hidden=not activates) for each in ("second_sink", "second_admin")),
-            replace(form["skip_identity"], hidden=not signs),
-            *(form[each] for each in ("peers", "switch_client", "allow_unreachable")),
+            *(replace(form[field_name], rare=True, hidden=existing is not None) for field_name in creation_field_names),
+            *(replace(form[field_name], hidden=not will_activate) for field_name in ("second_sink", "second_admin")),
+            replace(form["skip_identity"], hidden=not will_sign),
+            *(form[field_name] for field_name in ("peers", "switch_client", "allow_unreachable")),
         )
         fixed: FieldValues = {}
-        present = 0
+        existing_hsm_count = 0
         if existing:
             fixed = {"name": (given_name,)}
-            present = len(existing.hsms)
-        cost = _cost(context, _count(first(values, "hsms")) - present, present)
-        return replace(form, title=title, help=about, fields=fields, note=cost, fixed=fixed)
+            existing_hsm_count = len(existing.hsms)
+        cost = _cost_note(context, _parse_hsm_count(first(values, "hsms")) - existing_hsm_count, existing_hsm_count)
+        return replace(form, title=title, help=introduction, fields=fields, note=cost, fixed=fixed)
 
     return layout
 
@@ -259,7 +279,7 @@ def _name_field(situation: Situation, values: FieldValues) -> Field:
 
 
 def _subnets_field(situation: Situation, original: Cluster | None) -> Field:
-    """Fold the subnets if they are known; else list those of the region."""
+    """Return the field for subnets: folded if the context or the original cluster has them, else a list."""
     field = replace(
         situation.form["subnets"], setting="subnets", label="Subnets", help="One subnet in each AZ, all in one VPC."
     )
@@ -277,7 +297,7 @@ def _subnets_field(situation: Situation, original: Cluster | None) -> Field:
 
 
 def _ca_tokens(situation: Situation) -> tuple[Pick, ...]:
-    """Return the tokens that can hold the CA's key: the entries, and clusters that need none."""
+    """Return the places that can hold the CA's key: the context's tokens, and clusters usable as tokens."""
     picks = [Pick(token.name) for token in situation.connection.context.tokens]
     for cluster in situation.clusters:
         missing = missing_setting(situation.connection.context_of(cluster))
@@ -286,8 +306,8 @@ def _ca_tokens(situation: Situation) -> tuple[Pick, ...]:
     return tuple(picks)
 
 
-def _authorities(context: Context, tokens: Sequence[Pick]) -> tuple[Pick, ...]:
-    """Return the ways to sign the cluster's certificate. A context that has a CA's certificate takes no new CA."""
+def _ca_kind_picks(context: Context, tokens: Sequence[Pick]) -> tuple[Pick, ...]:
+    """Return the ways to sign the cluster's certificate. A new CA is offered only if the context has none."""
     picks = [Pick("files", "Key file")]
     if context.conveniences.own_secrets:
         picks.insert(0, Pick("lab", "The lab's"))
@@ -304,36 +324,38 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
     form = situation.form
     context = situation.connection.context
     typed_kinds = {"ca_token": "token", "ca_key_out": "new", "trust_anchor": "offline", "ca_key": "files"}
-    usual = next((kind for name, kind in typed_kinds.items() if name in situation.typed), authorities[0].value)
-    chosen = first(values, "ca") or usual
+    default_kind = next((kind for name, kind in typed_kinds.items() if name in situation.typed), authorities[0].value)
+    chosen_kind = first(values, "ca") or default_kind
     certificate = ""
     if context.customer_ca and FILES.ask(str(context.customer_ca), os.path.exists, unknown=False):
         certificate = str(context.customer_ca)
     name = first(values, "name") or "cluster"
     ca_help = "The CA that signs the cluster's certificate. It can never be changed."
-    yield Field(name="ca", label="CA", help=ca_help).choosing(authorities, usual)
+    yield Field(name="ca", label="CA", help=ca_help).choosing(authorities, default_kind)
     tokens = _ca_tokens(situation)
-    yield replace(form["ca_token"], picks=tokens, required=True, rare=False, hidden=chosen != "token")
-    key = replace(form["ca_key"], kind=FieldKind.FILE, required=True, hidden=chosen not in ("files", "token"))
-    if chosen == "token":
+    yield replace(form["ca_token"], picks=tokens, required=True, rare=False, hidden=chosen_kind != "token")
+    key = replace(form["ca_key"], kind=FieldKind.FILE, required=True, hidden=chosen_kind not in ("files", "token"))
+    if chosen_kind == "token":
         yield replace(key, kind=FieldKind.TEXT, help="Label or URI of the CA's key there.")
     else:
         yield replace(key, help="The CA's encrypted private key (PEM).")
-    yield replace(form["ca_cert"], suggested=certificate, required=chosen == "files", hidden=key.hidden)
-    yield replace(form["ca_key_out"], suggested=f"{name}-ca.key", written=True, required=True, hidden=chosen != "new")
-    yield replace(form["ca_name"], hidden=chosen != "new")
-    is_offline = chosen == "offline"
+    yield replace(form["ca_cert"], suggested=certificate, required=chosen_kind == "files", hidden=key.hidden)
+    yield replace(
+        form["ca_key_out"], suggested=f"{name}-ca.key", written=True, required=True, hidden=chosen_kind != "new"
+    )
+    yield replace(form["ca_name"], hidden=chosen_kind != "new")
+    is_offline = chosen_kind == "offline"
     yield replace(form["trust_anchor"], label="CA chain", suggested=certificate, required=True, hidden=not is_offline)
     is_awaited = "signed_cert" in situation.typed
     signed_usual = "" if is_awaited else "none yet: write the CSR and stop"
     yield replace(form["signed_cert"], usual=signed_usual, required=is_awaited, hidden=not is_offline)
     yield replace(form["csr_out"], hidden=is_awaited or not is_offline)
-    for each in ("ca_passphrase_file", "accept_software_ca"):
-        yield replace(form[each], hidden=chosen not in ("files", "new"))
+    for field_name in ("ca_passphrase_file", "accept_software_ca"):
+        yield replace(form[field_name], hidden=chosen_kind not in ("files", "new"))
 
 
 def _own_ca_field(context: Context, values: FieldValues) -> Field:
-    """Ask for a file of its own if the cluster gets another CA than the context has."""
+    """Return the field for the cluster's own CA file, shown only if its CA differs from the context's."""
     field = Field(
         name=CA_FILE,
         setting="*customer_ca",
@@ -341,10 +363,10 @@ def _own_ca_field(context: Context, values: FieldValues) -> Field:
         help="This cluster's customer_ca; the plan writes the file.",
     )
     name = first(values, "name")
-    shared = context.customer_ca
-    chosen = first(values, "trust_anchor") or first(values, "ca_cert")
-    if shared is None or chosen in ("", str(shared)) or name in context.cluster:
+    context_ca_path = context.customer_ca
+    chosen_ca_path = first(values, "trust_anchor") or first(values, "ca_cert")
+    if context_ca_path is None or chosen_ca_path in ("", str(context_ca_path)) or name in context.cluster:
         return replace(field, hidden=True)
-    is_taken = takes_new_hosts(context) and FILES.ask(str(shared), os.path.exists, unknown=False)
-    suggested = str(shared.with_name(f"{quote(name, safe='')}-ca.pem"))
+    is_taken = takes_new_hosts(context) and FILES.ask(str(context_ca_path), os.path.exists, unknown=False)
+    suggested = str(context_ca_path.with_name(f"{quote(name, safe='')}-ca.pem"))
     return replace(field, kind=FieldKind.FILE, written=True, suggested=suggested, hidden=not is_taken)

@@ -1,4 +1,8 @@
-"""The form that compares the keys of two clusters or tokens."""
+"""The UI's form for `sync diff`, which compares the keys of two clusters or PKCS#11 tokens.
+
+`compare` gets the `FormSituation` (the command's fields and what the screen knows) and returns a `Layout`, the function
+that builds the form. All fields except the two sides are folded under "Advanced" (`rare`).
+"""
 
 from __future__ import annotations
 
@@ -10,19 +14,19 @@ from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick
 
 
 def compare(situation: Situation) -> Layout:
-    """Offer the context's clusters and tokens; the screen's own is the first side, and not offered as the second."""
+    """Offer the context's clusters and tokens. If the screen shows one, it is the first side."""
     form = situation.form
     sides = [Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters]
     sides += [Pick(token.name, meaning="token") for token in situation.context.tokens]
-    first = replace(form["first"], label="Compare", picks=tuple(sides), hidden="first" in situation.filled)
-    others = tuple(side for side in sides if side.value not in situation.filled.get("first", ()))
-    second = replace(form["second"], label="With", picks=others)
-    if len(others) == 1:
-        second = replace(second, suggested=others[0].value)
-    rest = tuple(replace(field, rare=True) for field in form.fields if field.name not in ("first", "second"))
+    first_field = replace(form["first"], label="Compare", picks=tuple(sides), hidden="first" in situation.filled)
+    second_sides = tuple(side for side in sides if side.value not in situation.filled.get("first", ()))
+    second_field = replace(form["second"], label="With", picks=second_sides)
+    if len(second_sides) == 1:
+        second_field = replace(second_field, suggested=second_sides[0].value)
+    advanced_fields = tuple(replace(field, rare=True) for field in form.fields if field.name not in ("first", "second"))
     title = " ".join(("Compare the keys of", *situation.filled.get("first", ("two clusters or tokens",))))
 
     def layout(_: FieldValues) -> Form:
-        return replace(form, title=title, fields=(first, second, *rest))
+        return replace(form, title=title, fields=(first_field, second_field, *advanced_fields))
 
     return layout

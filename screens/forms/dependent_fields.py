@@ -1,4 +1,9 @@
-"""Fields of generated forms that a command would ignore or refuse beside another one; the form then hides them."""
+"""Hides the fields of a generated form that the command would ignore or refuse, given the other values.
+
+A generated form has a field for every option of a shell command, including options that exclude or require each other.
+The two tables here declare those relations; `generated.py` calls `hide_if_irrelevant` for each field after every key
+press.
+"""
 
 from __future__ import annotations
 
@@ -31,14 +36,14 @@ ALTERNATIVES: Mapping[str, tuple[str, ...]] = {
     "net probe": ("typed_clients", "local"),
     "timeline": ("sessions", "alarms"),
 }
-"""By command, groups of fields of which only one can have values."""
+"""By command, groups of fields of which only one may have values. Each string lists the names of one group."""
 NEEDS: Mapping[str, Mapping[str, str]] = {
     "key copy": {"client": "replicate", "admin": "replicate"},
     "kms key list": dict.fromkeys(("client", "admin", "admin_key", "passphrase_file"), "compare"),
     "sync check": {"yes": "deep"},
     "sync diff": {"yes": "deep"},
 }
-"""By command, fields that count only if another has a value."""
+"""By command, each field that has an effect only together with another, and the name of that other field."""
 
 
 def fitted(situation: Situation, field: Field, values: FieldValues) -> Field:
@@ -59,12 +64,12 @@ def _is_needless(situation: Situation, field: Field, values: FieldValues) -> boo
         return first(values, name) not in ("", form[name].default)
 
     groups = [group.split() for group in ALTERNATIVES.get(command, ())]
-    chosen = [group for group in groups if any(map(is_set, group))]
-    if chosen and any(field.name in group for group in groups):
-        return not any(field.name in group for group in chosen)
+    groups_in_use = [group for group in groups if any(map(is_set, group))]
+    if groups_in_use and any(field.name in group for group in groups):
+        return not any(field.name in group for group in groups_in_use)
     if field.name == "yes" and command.startswith("sync") and context.conveniences.sample_keys:
         return True
-    if command == "doctor" and field.name == "assumptions":  # they are tested also without the tick
+    if command == "doctor" and field.name == "assumptions":  # in these cases doctor tests them even without the flag
         return context.environment is ContextKind.AWS or is_set("cluster")
-    needed = NEEDS.get(command, {}).get(field.name)
-    return needed is not None and not is_set(needed)
+    required_field_name = NEEDS.get(command, {}).get(field.name)
+    return required_field_name is not None and not is_set(required_field_name)

@@ -1,4 +1,8 @@
-"""The form of a command that has none of its own: all that the screen has not filled in, the required first."""
+"""The default form, for a shell command that has no form of its own in `registry.py`.
+
+It has a field for each parameter that the screen has not filled in, with the required ones first. Choices are narrowed
+to those that fit the other values, and fields without effect are hidden.
+"""
 
 from __future__ import annotations
 
@@ -13,28 +17,33 @@ from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, first
 from hsmctl.base.marks import Mark
 
 _NEW_LABELS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap", "derive", "rename"))
+"""The commands whose field `label` is the new label of a key."""
 
 
 def generated(situation: Situation) -> Layout:
-    """Return the layout."""
+    """Return the function that builds the default form from the current values."""
     context = situation.connection.context
 
     def layout(values: FieldValues) -> Form:
-        fitting = narrow_choices(situation.form, values, situation.cluster, lab=context.conveniences.hsms_are_tokens)
-        asked = [fitted(situation, field, values) for field in fitting.fields if field.name not in situation.filled]
-        fields = [_with_label_remark(situation, field, values) for field in sorted(asked, key=_required_first)]
-        return replace(fitting, fields=tuple(fields))
+        narrowed_form = narrow_choices(
+            situation.form, values, situation.cluster, lab=context.conveniences.hsms_are_tokens
+        )
+        fields_to_ask = [
+            fitted(situation, field, values) for field in narrowed_form.fields if field.name not in situation.filled
+        ]
+        fields = [_with_label_remark(situation, field, values) for field in sorted(fields_to_ask, key=_required_first)]
+        return replace(narrowed_form, fields=tuple(fields))
 
     return layout
 
 
 def _with_label_remark(situation: Situation, field: Field, values: FieldValues) -> Field:
-    """Say whether a listed key has the label that a new one is to get."""
-    taken = situation.listed.get(ArgumentKind.KEY)
+    """Add a remark below a new label that says whether a listed key already has it."""
+    taken_labels = situation.listed.get(ArgumentKind.KEY)
     label = first(values, "label")
-    if field.name != "label" or situation.form.path not in _NEW_LABELS or not (label and taken):
+    if field.name != "label" or situation.form.path not in _NEW_LABELS or not (label and taken_labels):
         return field
-    if label in taken:
+    if label in taken_labels:
         return replace(field, remark=(Mark.ATTENTION, "A key with this label exists"))
     return replace(field, remark=(Mark.REPORTED, "No listed key has this label"))
 

@@ -32,7 +32,7 @@ from hsmctl.connection import Connection
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Situation:
-    """What is known when a form opens."""
+    """What is known when a form opens: the command's fields, the cluster, given values, and the screen's rows."""
 
     form: Form
     """The generated form, with all fields of the command."""
@@ -40,9 +40,9 @@ class Situation:
     cluster: Cluster | None = None
     clusters: Sequence[Cluster] = ()
     filled: FieldValues = field(default_factory=dict)
-    """What the screen has filled in."""
+    """The values that the screen supplies, such as the cluster or the selected key, by field name."""
     typed: FieldValues = field(default_factory=dict)
-    """What was typed after `:`, or comes with a fix."""
+    """The values that were typed after `:` or come from a suggested command, by field name."""
     selected: Sequence[object] = ()
     """The marked rows of the screen's list, or the selected one."""
     rows: Sequence[object] = ()
@@ -64,12 +64,12 @@ Job = Callable[[Situation], Layout]
 def with_typed_fields(layout: Layout, situation: Situation) -> Layout:
     """Add the fields that were typed after `:` although the job does not ask for them, so that nothing is dropped."""
 
-    def complete(values: FieldValues) -> Form:
+    def layout_with_typed(values: FieldValues) -> Form:
         form = layout(values)
         missing = [name for name in situation.typed if not form.field(name) and name not in form.fixed]
         return replace(form, fields=(*form.fields, *(situation.form[name] for name in missing)))
 
-    return complete
+    return layout_with_typed
 
 
 def with_advised_fields(layout: Layout, advised: Sequence[Field]) -> Layout:
@@ -79,9 +79,9 @@ def with_advised_fields(layout: Layout, advised: Sequence[Field]) -> Layout:
     def unfold_if_advised(form_field: Field) -> Field:
         return replace(form_field, rare=form_field.rare and form_field.name not in advised_names)
 
-    def complete(values: FieldValues) -> Form:
+    def layout_with_advised(values: FieldValues) -> Form:
         form = layout(values)
         missing = [form_field for form_field in advised if not form.field(form_field.name)]
         return replace(form, fields=tuple(map(unfold_if_advised, (*form.fields, *missing))))
 
-    return complete
+    return layout_with_advised

@@ -1,4 +1,9 @@
-"""The forms that change keys: set attributes, share, rotate, disable, enable and delete."""
+"""The UI's forms that change the selected keys: set attributes, share, rotate, disable, enable and delete.
+
+Each function gets the `FormSituation` (the command's fields and the screen's selection) and returns a `Layout`, a
+function that builds the form from the current values. If the keys were typed instead of selected, the command's
+generated default form is used. The *halves* of a row are its objects: one key, or both keys of a pair.
+"""
 
 from __future__ import annotations
 
@@ -50,31 +55,31 @@ def rotate_key(situation: Situation) -> Layout:
     key = chosen_key(situation)
     if key is None or {"label", "rename_old", "disable_old"} & situation.typed.keys():
         return generated(situation)
-    taken = listed_labels(situation)
+    taken_labels = listed_labels(situation)
     label = str(key.identity)
 
     def layout(values: FieldValues) -> Form:
         old_key = first(values, "old_key")
-        new = new_label(form["label"], label, taken, values)
-        old = new_label(form["rename_old"], f"{label}-old", taken, values)
+        new_label_field = new_label(form["label"], label, taken_labels, values)
+        old_label_field = new_label(form["rename_old"], f"{label}-old", taken_labels, values)
         fields = with_the_rest(
             situation,
             Field(name="old_key", label="Old key").choosing(_OLD_KEY),
-            replace(new, label="New key's label", hidden=old_key == "rename"),
-            replace(old, label="Old key's label", hidden=old_key != "rename"),
+            replace(new_label_field, label="New key's label", hidden=old_key == "rename"),
+            replace(old_label_field, label="Old key's label", hidden=old_key != "rename"),
             replace(form["disable_old"], hidden=True),
         )
         fixed: FieldValues = {}
         if old_key == "disable":
             fixed = {"disable_old": ("yes",)}
-        about = "Creates a key of the same type, size and uses. The old key is not deleted."
-        return replace(form, help=about, fields=fields, fixed=fixed)
+        introduction = "Creates a key of the same type, size and uses. The old key is not deleted."
+        return replace(form, help=introduction, fields=fields, fixed=fixed)
 
     return layout
 
 
 def disable_or_enable_keys(situation: Situation) -> Layout:
-    """The screen has chosen both halves of each pair, so that is not asked."""
+    """Return the form without the field `pair`: the screen has already chosen both halves of each pair."""
     if not chosen_rows(situation):
         return generated(situation)
     fields = with_the_rest(situation, replace(situation.form["pair"], hidden=True))
@@ -82,7 +87,7 @@ def disable_or_enable_keys(situation: Situation) -> Layout:
 
 
 def delete_keys(situation: Situation) -> Layout:
-    """Count what goes. The screen has chosen both halves of each pair, so that is not asked."""
+    """Ask for a reason, and count the objects to delete. The screen has chosen both halves of each pair."""
     form = situation.form
     rows = chosen_rows(situation)
     if not rows:
@@ -90,11 +95,11 @@ def delete_keys(situation: Situation) -> Layout:
     certificates = sum(row.kind == "certificate" for row in rows)
     counts = {"key": len(rows) - certificates, "certificate": certificates}
     note = "Deletes " + " and ".join(counted(count, noun) for noun, count in counts.items() if count)
-    objects = sum(len(row.halves) for row in rows)
-    if objects > len(rows):
-        note += f" ({objects} objects in all)"
+    object_count = sum(len(row.halves) for row in rows)
+    if object_count > len(rows):
+        note += f" ({object_count} objects in all)"
     reason_help = "Needed unless disabled for 7 days; it is logged."
     reason = replace(form["now"], label="Reason", help=reason_help, rare=False)
     fields = with_the_rest(situation, reason, replace(form["pair"], hidden=True))
-    about = "Deletes keys permanently."
-    return lambda _: replace(form, help=about, fields=fields, note=f"{note}. A plan comes first.")
+    introduction = "Deletes keys permanently."
+    return lambda _: replace(form, help=introduction, fields=fields, note=f"{note}. A plan comes first.")

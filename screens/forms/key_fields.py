@@ -1,4 +1,8 @@
-"""What the forms for keys share: the selected key, labels and file names that are free, and the order of fields."""
+"""Helpers for the UI's forms of `key` commands: the selected keys, free labels and file names, field order.
+
+They work on a `FormSituation`, which has the command's fields, the rows of the Keys screen, the values that the screen
+has `filled` in and those `typed` after `:`. A row's `halves` are its objects: one key, or both keys of a pair.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,8 @@ from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris, pair_uri
 
 _ONLY_IN_A_CLUSTER = ("cluster", "share_with", "use_quorum", "manage_quorum", "bundle")
 _MOST_SHORTENED = 20
-"""Of more keys, the command line has the URIs: each label is compared with all keys."""
+"""The largest number of selected keys that are shown by label instead of by URI. The limit exists because each label
+must be compared with all keys."""
 
 
 def chosen_rows(situation: Situation) -> list[KeyRow]:
@@ -36,7 +41,10 @@ def chosen_key(situation: Situation) -> Key | None:
 
 
 def with_short_names(layout: Layout, situation: Situation) -> Layout:
-    """Show the chosen keys by label where that is exact. The command gets their URIs, in case the label moves."""
+    """Return a layout that shows the selected keys by label where the label is unambiguous.
+
+    The command still gets their PKCS#11 URIs, in case a label passes to another key meanwhile.
+    """
     field = situation.form.field("keys") or situation.form.field("key")
     rows = chosen_rows(situation)
     if field is None or not 0 < len(rows) <= _MOST_SHORTENED:
@@ -115,12 +123,17 @@ def _is_taken(name: str) -> bool:
     return os.path.lexists(os.path.expanduser(name))  # noqa: PTH111 - Path.expanduser raises for an unknown user
 
 
-def with_the_rest(situation: Situation, *usual: Field) -> tuple[Field, ...]:
-    """Return these fields, then the command's others under Advanced; none that the screen has filled in."""
-    names = {field.name for field in usual}
-    others = [replace(field, rare=not field.required) for field in situation.form.fields if field.name not in names]
+def with_the_rest(situation: Situation, *main_fields: Field) -> tuple[Field, ...]:
+    """Return the given fields, then the command's other ones, with the optional ones under "Advanced".
+
+    Fields that the screen has filled in are left out, and typed ones are always shown.
+    """
+    names = {field.name for field in main_fields}
+    other_fields = [
+        replace(field, rare=not field.required) for field in situation.form.fields if field.name not in names
+    ]
     fields = []
-    for field in (*usual, *others):
+    for field in (*main_fields, *other_fields):
         if field.name in situation.filled:
             continue
         if field.name in situation.typed:

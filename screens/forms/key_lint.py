@@ -1,4 +1,8 @@
-"""Says below a field that Keys will warn of the key that results from its value. The rules of `key lint` decide."""
+"""Warns in a form, before the key exists, that the Keys screen will flag the resulting key.
+
+After every key press it builds a `Key` as the form's values would create or change it, and applies the rules of `hsmctl
+key lint`. For each broken rule, a remark appears below the field that causes it.
+"""
 
 from __future__ import annotations
 
@@ -20,16 +24,17 @@ from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_purpose import HALVES, PURPOSE_WORDS, attributes_for, parse_attributes
 
 _VERBS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap", "derive", "set", "share"))
-_ATTRIBUTES = ("attribute_settings", "attributes")
-_USERS = ("share_with", "users")
+_ATTRIBUTE_FIELDS = ("attribute_settings", "attributes")
+_USER_FIELDS = ("share_with", "users")
 _CAUSES = {
-    "KY-01": ("extractable", *_ATTRIBUTES),
+    "KY-01": ("extractable", *_ATTRIBUTE_FIELDS),
     "KY-02": ("extractable", "label"),
     "KY-05": ("size", "bits"),
-    "KY-06": _ATTRIBUTES,
-    "KY-09": (*_USERS, "label"),
+    "KY-06": _ATTRIBUTE_FIELDS,
+    "KY-09": (*_USER_FIELDS, "label"),
 }
-"""By rule, the fields that can break it. The first that has a value gets the remark."""
+"""By lint rule, the fields that can break it; the first that has a value gets the remark. The rules are: extractable
+(KY-01), may have a copy (KY-02), weak algorithm (KY-05), more than one use (KY-06), and shared too widely (KY-09)."""
 
 
 def with_lint_remarks(layout: Layout, situation: Situation) -> Layout:
@@ -37,22 +42,23 @@ def with_lint_remarks(layout: Layout, situation: Situation) -> Layout:
     if situation.form.path not in _VERBS:
         return layout
 
-    def remark(values: FieldValues) -> Form:
+    def layout_with_remarks(values: FieldValues) -> Form:
         form = layout(values)
-        given = {field.name: values[field.name] for field in form.shown if first(values, field.name)}
+        entered_values = {field.name: values[field.name] for field in form.shown if first(values, field.name)}
         fields = {field.name: field for field in form.fields}
         with suppress(UsageError):  # the command says what is wrong with the values
-            for rule_id, broken in reversed(_broken_rules(situation, given)):
-                if name := next((name for name in _CAUSES[rule_id] if name in given), ""):
-                    says = f"Keys will warn that it {broken.saw}; w accepts that"
-                    fields[name] = replace(fields[name], remark=(Mark.ATTENTION, says))
+            for rule_id, broken in reversed(_broken_rules(situation, entered_values)):
+                if name := next((name for name in _CAUSES[rule_id] if name in entered_values), ""):
+                    warning = f"Keys will warn that it {broken.saw}; w accepts that"
+                    fields[name] = replace(fields[name], remark=(Mark.ATTENTION, warning))
         return replace(form, fields=tuple(fields.values()))
 
-    return remark
+    return layout_with_remarks
 
 
 def _broken_rules(situation: Situation, values: FieldValues) -> list[tuple[str, Broken]]:
-    words = (word for name in _ATTRIBUTES for word in values.get(name, ()))
+    """Return the id and the result of each lint rule that the resulting key would break."""
+    words = (word for name in _ATTRIBUTE_FIELDS for word in values.get(name, ()))
     attributes = parse_attributes(word for word in words if word)
     quorum = 2 if {"use_quorum", "manage_quorum"} & values.keys() else 0
     report = ReportedKey(reference="", use_quorum=quorum)
@@ -66,7 +72,7 @@ def _broken_rules(situation: Situation, values: FieldValues) -> list[tuple[str, 
         return []
     checks = {rule_id: check for rule_id, check in RULE_CHECKS.items() if rule_id in _CAUSES}
     if situation.cluster:
-        users = {user: FULL for name in _USERS for user in values.get(name, ())}
+        users = {user: FULL for name in _USER_FIELDS for user in values.get(name, ())}
         checks["KY-09"] = sharing_check({key.identity: [replace(report, shared={**report.shared, **users})]}, FEW, ())
     results = (
         (rule_id, check.result_of(key))
@@ -77,7 +83,10 @@ def _broken_rules(situation: Situation, values: FieldValues) -> list[tuple[str, 
 
 
 def _new_key(values: FieldValues, attributes: dict[str, bool], *, is_generated: bool) -> Key:
-    """Return the secret or private key that these values make, as far as they tell; a file may hold any object."""
+    """Return the secret or private key that these values would create.
+
+    For an import this is an approximation, since the file may hold any object.
+    """
     kind = first(values, "kind")
     object_class = ObjectClass.PRIVATE if kind in PAIRED else ObjectClass.SECRET
     label = b""

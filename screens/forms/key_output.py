@@ -1,4 +1,9 @@
-"""The forms that write a file with the selected key: encrypt, decrypt, export and issue."""
+"""The UI's forms that write a file with the selected key: `key encrypt`, `decrypt`, `export` and `issue`.
+
+Each function gets the `FormSituation` (the command's fields and the screen's selection) and returns a `Layout`, a
+function that builds the form from the current values. The forms suggest an output file name that is not taken. Without
+a selected key, the command's generated default form is used.
+"""
 
 from __future__ import annotations
 
@@ -37,9 +42,9 @@ def cipher(situation: Situation) -> Layout:
         if form.path[-1] == "encrypt":
             out = output_file(situation, values, name, ".enc")
         else:
-            plain = name.removesuffix(".enc")
-            suffix = PurePath(plain).suffix
-            out = output_file(situation, values, plain.removesuffix(suffix), suffix)
+            plaintext_name = name.removesuffix(".enc")
+            suffix = PurePath(plaintext_name).suffix
+            out = output_file(situation, values, plaintext_name.removesuffix(suffix), suffix)
         fields = with_the_rest(
             situation,
             form["file"],
@@ -56,12 +61,12 @@ def cipher(situation: Situation) -> Layout:
 def with_suggested_file(situation: Situation) -> Layout:
     """Return the generated form of export or issue, with a name for the file that it writes."""
     key = chosen_key(situation)
-    usual = generated(situation)
+    default_layout = generated(situation)
     if key is None:
-        return usual
+        return default_layout
 
     def layout(values: FieldValues) -> Form:
-        form = usual(values)
+        form = default_layout(values)
         if form.path[-1] == "issue":
             out = output_file(situation, values, first(values, "csr").removesuffix(".csr"), ".crt")
         else:

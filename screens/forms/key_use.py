@@ -1,4 +1,9 @@
-"""The forms that use the selected key: sign, verify, and request a certificate."""
+"""The UI's forms that sign with the selected key: `key sign`, `verify`, `csr` and `selfsign`.
+
+Each function gets the `FormSituation` (the command's fields and the screen's selection) and returns a `Layout`, a
+function that builds the form from the current values. The forms offer only what fits the key's type; `fixed` values go
+to the command without being shown. Without a selected key, the command's generated default form is used.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,8 @@ _ALGORITHMS = {
     "hmac": "HMAC",
     "cmac": "CMAC",
 }
-_OF_A_DIGEST = ("rsa-pkcs", "rsa-pss", "ecdsa")
+_DIGEST_ALGORITHMS = ("rsa-pkcs", "rsa-pss", "ecdsa")
+"""The algorithms that sign a hash of the data."""
 _ECDSA_FORMATS = (Pick("yes", "DER", "as OpenSSL reads it"), Pick("raw", "Raw", "r and s, as in PKCS#11 and JWT"))
 _SUBJECT = {
     "CN": Field(name="common_name", label="Common name", help="Such as www.example.com.", required=True),
@@ -33,6 +39,7 @@ _SUBJECT = {
     "ST": Field(name="state", label="State", rare=True),
     "C": Field(name="country", label="Country", help="Two letters, such as DE."),
 }
+"""The field for each attribute of the certificate's subject, in the order in which they are joined."""
 
 
 def sign(situation: Situation) -> Layout:
@@ -68,10 +75,11 @@ def verify(situation: Situation) -> Layout:
 
 
 def _signature_form(situation: Situation, key: Key, values: FieldValues, *files: Field) -> Form:
+    """Return the form shared by sign and verify: the `files`, then the algorithm and its parameters."""
     form = situation.form
     algorithms = signing_algorithms(key)
     algorithm = first(values, "algorithm") or algorithms[0]
-    takes_hash = algorithm in _OF_A_DIGEST or (algorithm == "hmac" and not key.key_type.endswith("-HMAC"))
+    takes_hash = algorithm in _DIGEST_ALGORITHMS or (algorithm == "hmac" and not key.key_type.endswith("-HMAC"))
     asks_format = algorithm == "ecdsa" and "der" not in situation.typed
     fixed: FieldValues = {}
     if asks_format and first(values, "ecdsa_format") != "raw":
@@ -79,11 +87,13 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
     fields = with_the_rest(
         situation,
         *files,
-        replace(form["algorithm"], help="", required=True).choosing([Pick(n, _ALGORITHMS[n]) for n in algorithms]),
+        replace(form["algorithm"], help="", required=True).choosing(
+            [Pick(algorithm_name, _ALGORITHMS[algorithm_name]) for algorithm_name in algorithms]
+        ),
         replace(_hash_field(situation, key, values), hidden=not takes_hash),
         Field(name="ecdsa_format", label="Format", hidden=not asks_format).choosing(_ECDSA_FORMATS),
         replace(form["der"], hidden=True),
-        replace(form["prehashed"], hidden=algorithm not in _OF_A_DIGEST),
+        replace(form["prehashed"], hidden=algorithm not in _DIGEST_ALGORITHMS),
         replace(form["salt"], hidden=algorithm != "rsa-pss"),
         replace(form["mgf"], hidden=algorithm != "rsa-pss" or situation.cluster is not None),
     )
@@ -91,7 +101,11 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
 
 
 def _hash_field(situation: Situation, key: Key, values: FieldValues) -> Field:
-    """Suggest the hash that fits the key. In FIPS mode, only older or specially configured clients take a weaker."""
+    """Return the field for the hash, suggesting the one that fits the key.
+
+    For EC signatures in FIPS mode it drops SHA-1 and warns of a hash weaker than the curve, which only older or
+    specially configured clients accept.
+    """
     field = replace(situation.form["digest"], suggested=fitting_hash(key.curve))
     is_fips = situation.cluster is not None and situation.cluster.mode == "FIPS"
     if not (is_fips and situation.form.path[-1] == "sign" and key.key_type == "EC"):
@@ -113,15 +127,15 @@ def request_certificate(situation: Situation) -> Layout:
         parts = {attribute: first(values, field.name).strip() for attribute, field in _SUBJECT.items()}
         parts["C"] = parts["C"].upper()
         subject = ",".join(f"{attribute}={_escape_value(value)}" for attribute, value in parts.items() if value)
-        asked = dict(_SUBJECT)
+        subject_fields = dict(_SUBJECT)
         if not re.fullmatch(r"([A-Z]{2})?", parts["C"]):
-            asked["C"] = replace(asked["C"], remark=(Mark.BAD, "Use two letters, such as DE"))
+            subject_fields["C"] = replace(subject_fields["C"], remark=(Mark.BAD, "Use two letters, such as DE"))
         hosts = replace(form["hosts"], label="Host names", help="DNS names or IP addresses; TLS clients check these.")
         if re.fullmatch(r"(\*\.)?[\w-]+(\.[\w-]+)+", parts["CN"], re.ASCII):
             hosts = replace(hosts, suggested=parts["CN"])
         out = output_file(situation, values, file_stem(key), suffix)
-        own = [form[name] for name in ("days", "ca") if form.field(name)]
-        fields = with_the_rest(situation, *asked.values(), hosts, *own, out)
+        selfsign_fields = [form[name] for name in ("days", "ca") if form.field(name)]
+        fields = with_the_rest(situation, *subject_fields.values(), hosts, *selfsign_fields, out)
         without_subject = tuple(field for field in fields if field.name != "subject")
         return replace(form, fields=without_subject, fixed={"subject": (subject,)})
 
@@ -129,5 +143,5 @@ def request_certificate(situation: Situation) -> Layout:
 
 
 def _escape_value(value: str) -> str:
-    """Return a value as RFC 4514 writes it."""
+    """Escape a value for a distinguished name, as RFC 4514 requires."""
     return re.sub(r'[\\,+;"<>]|^#', r"\\\g<0>", value)

@@ -1,4 +1,9 @@
-"""The forms that wrap the selected key and unwrap a file. They list only the keys that can do that."""
+"""The UI's forms for `key wrap` and `key unwrap`.
+
+Each function gets the `FormSituation` (the command's fields and the rows of the Keys screen) and returns a `Layout`, a
+function that builds the form from the current values. The field `by` names the wrapping key, and offers only the listed
+keys that allow the operation.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,7 @@ from hsmctl.token.rules.key_name import label_naming
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
-_WAYS = (Pick("key", "A key here"), Pick("partner", "A partner's public key"))
+_WRAPPING_KEY_SOURCES = (Pick("key", "A key here"), Pick("partner", "A partner's public key"))
 _AES_WRAPS = ("aes-kwp", "aes-kw", "aes-gcm", "aes-pkcs5-pad")
 
 
@@ -27,18 +32,18 @@ def wrap_key(situation: Situation) -> Layout:
     form = situation.form
     key = chosen_key(situation)
     if key is None or situation.typed:
-        return _with_able_keys(situation, "wrap")
+        return _generated_with_usable_keys(situation, "wrap")
     needs_trusted = "wrap_with_trusted" in key.attributes
     wrappers = {
         name: other
-        for name, other in _keys_that(situation, "wrap").items()
+        for name, other in _keys_allowing(situation, "wrap").items()
         if other != key and (not needs_trusted or "trusted" in other.attributes | other.unknown)
     }
-    by = _key_field(form["by"], wrappers, "wrap")
-    way = Field(name="way", label="Wrap with", hidden=needs_trusted).choosing(_WAYS)
-    about = "This key is exported only wrapped: encrypted with another key."
+    wrapping_key_field = _key_field(form["by"], wrappers, "wrap")
+    source_field = Field(name="way", label="Wrap with", hidden=needs_trusted).choosing(_WRAPPING_KEY_SOURCES)
+    introduction = "This key is exported only wrapped: encrypted with another key."
     if needs_trusted:
-        about = "This key is exported only wrapped with a key that an admin has marked as trusted."
+        introduction = "This key is exported only wrapped with a key that an admin has marked as trusted."
 
     def layout(values: FieldValues) -> Form:
         is_for_partner = first(values, "way") == "partner"
@@ -47,8 +52,8 @@ def wrap_key(situation: Situation) -> Layout:
         partner_help = "A file with the partner's RSA public key or certificate."
         fields = with_the_rest(
             situation,
-            way,
-            replace(by, hidden=is_for_partner),
+            source_field,
+            replace(wrapping_key_field, hidden=is_for_partner),
             replace(
                 form["partner_file"], label="Public key", help=partner_help, required=True, hidden=not is_for_partner
             ),
@@ -57,28 +62,28 @@ def wrap_key(situation: Situation) -> Layout:
             *(replace(form[name], hidden=not is_rsa, rare=True) for name in ("digest", "mgf", "oaep_label")),
             *(replace(form[name], hidden=first(values, "algorithm") != "aes-gcm") for name in ("aad", "tag_bits")),
         )
-        return replace(form, help=about, fields=fields)
+        return replace(form, help=introduction, fields=fields)
 
     return layout
 
 
 def unwrap_key(situation: Situation) -> Layout:
     """Ask for the file, the key that unwraps it, and what the new key is."""
-    return _with_able_keys(situation, "unwrap")
+    return _generated_with_usable_keys(situation, "unwrap")
 
 
-def _with_able_keys(situation: Situation, use: str) -> Layout:
+def _generated_with_usable_keys(situation: Situation, use: str) -> Layout:
     """Return the generated form, which offers only the listed keys that have this use."""
     form = situation.form
     if "partner_file" in situation.typed or not any(isinstance(row, KeyRow) for row in situation.rows):
         return generated(situation)
-    by = _key_field(form["by"], _keys_that(situation, use), use)
-    fields = tuple(by if field.name == "by" else field for field in form.fields)
+    wrapping_key_field = _key_field(form["by"], _keys_allowing(situation, use), use)
+    fields = tuple(wrapping_key_field if field.name == "by" else field for field in form.fields)
     return generated(replace(situation, form=replace(form, fields=fields)))
 
 
-def _keys_that(situation: Situation, use: str) -> dict[str, Key]:
-    """Return the keys that have this use and that the command's user sees, by a name that means only them."""
+def _keys_allowing(situation: Situation, use: str) -> dict[str, Key]:
+    """Return the keys that allow `use` and are visible to the command's user, by an unambiguous label or URI."""
     rows = [row for row in situation.rows if isinstance(row, KeyRow)]
     keys = keys_seen_by(first({**situation.filled, **situation.typed}, "crypto_user"), rows)
     able_keys = [key for key in keys if use in key.attributes]
@@ -91,6 +96,7 @@ def _keys_that(situation: Situation, use: str) -> dict[str, Key]:
 
 
 def _key_field(field: Field, keys: dict[str, Key], use: str) -> Field:
+    """Return the field for choosing among these keys. A single key is suggested, and none gives a warning."""
     picks = tuple(Pick(name, meaning=keys[name].algorithm) for name in sorted(keys))
     field = replace(field, label=f"{use.capitalize()}ping key", picks=picks, required=True)
     if not picks:

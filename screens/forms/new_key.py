@@ -1,4 +1,9 @@
-"""The forms that make a new key: generate, derive and import."""
+"""The UI's forms that make a new key: `key generate`, `key derive` and `key import`.
+
+Each function gets the `FormSituation` (the command's fields and the rows of the Keys screen) and returns a `Layout`, a
+function that builds the form from the current values after every key press. The forms suggest a free label, and show
+only the fields that fit the chosen key type or the content of the file.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,7 @@ from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.mechanism import MAKES
 
 _LARGEST_KEY_FILE = 64 * 1024
-"""In bytes. The form does not look into a larger file, because it does so after every key."""
+"""The size in bytes of the largest file that the form inspects, which it does after every key press."""
 _CONTENTS: dict[str, str] = {
     Content.PRIVATE: "private key",
     Content.PUBLIC: "public key",
@@ -45,12 +50,12 @@ _OBJECTS = (
 
 def generate_key(situation: Situation) -> Layout:
     """Ask for the type, then for what a key of that type can have."""
-    taken = listed_labels(situation)
+    taken_labels = listed_labels(situation)
     token_kinds = _token_kinds(situation)
     lab = situation.connection.context.conveniences.hsms_are_tokens
-    about = "Creates a key for one purpose."
+    introduction = "Creates a key for one purpose."
     if situation.cluster:
-        about = "Creates a key for one purpose, and checks that every HSM has it."
+        introduction = "Creates a key for one purpose, and checks that every HSM has it."
 
     def layout(values: FieldValues) -> Form:
         form = narrow_choices(situation.form, values, situation.cluster, lab=lab, token_kinds=token_kinds)
@@ -60,20 +65,20 @@ def generate_key(situation: Situation) -> Layout:
             purpose = form["purpose"].default
         fields = with_the_rest(
             situation,
-            new_label(form["label"], f"{kind}-{purpose}", taken, values),
+            new_label(form["label"], f"{kind}-{purpose}", taken_labels, values),
             form["kind"],
             form["size"],
             form["purpose"],
             form["extractable"],
             form["share_with"],
         )
-        return replace(form, help=about, fields=fields)
+        return replace(form, help=introduction, fields=fields)
 
     return layout
 
 
 def _token_kinds(situation: Situation) -> list[KeyKind]:
-    """Return the types for which the screen's token lists a mechanism; none if that is not known."""
+    """Return the key types that the screen's token can generate; an empty list if that is unknown."""
     name = first(situation.filled, "replica")
     if not name:
         return []
@@ -91,11 +96,11 @@ def derive_secret(situation: Situation) -> Layout:
     key = chosen_key(situation)
     if key is None or situation.typed:
         return generated(situation)
-    taken = listed_labels(situation)
+    taken_labels = listed_labels(situation)
     is_ecdh = key.identity.object_class is not ObjectClass.SECRET
-    about = "Derives a secret from this key with HKDF."
+    introduction = "Derives a secret from this key with HKDF."
     if is_ecdh:
-        about = "Agrees on a secret with ECDH, and saves it unencrypted."
+        introduction = "Agrees on a secret with ECDH, and saves it unencrypted."
     peer_help = "A file with the other party's public key."
     lab = situation.connection.context.conveniences.hsms_are_tokens
 
@@ -110,10 +115,12 @@ def derive_secret(situation: Situation) -> Layout:
             *(replace(form[name], hidden=is_ecdh) for name in ("info", "bits", "salt")),
             Field(name="result", label="Result", hidden=is_ecdh).choosing(_RESULTS),
             replace(out, required=True, hidden=not is_for_file),
-            replace(new_label(form["label"], f"{key.identity}-derived", taken, values), help="", hidden=is_for_file),
+            replace(
+                new_label(form["label"], f"{key.identity}-derived", taken_labels, values), help="", hidden=is_for_file
+            ),
             *(replace(form[name], hidden=is_for_file) for name in ("kind", "key_id", "purpose")),
         )
-        return replace(form, help=about, fields=fields)
+        return replace(form, help=introduction, fields=fields)
 
     return layout
 
@@ -121,17 +128,19 @@ def derive_secret(situation: Situation) -> Layout:
 def import_key(situation: Situation) -> Layout:
     """Ask for a file, say what it holds, and ask for a type only if the file does not tell it."""
     form = situation.form
-    taken = listed_labels(situation)
+    taken_labels = listed_labels(situation)
 
     def layout(values: FieldValues) -> Form:
         name = first(values, "file")
-        contents = FILES.ask(name, _contents, unknown=None)
+        contents = FILES.ask(name, _file_contents, unknown=None)
         is_raw = contents == []
-        file = replace(form["file"], help="PEM, DER, PKCS#12, JWK, OpenSSH or plain bytes.", remark=_holds(contents))
+        file = replace(
+            form["file"], help="PEM, DER, PKCS#12, JWK, OpenSSH or plain bytes.", remark=_contents_remark(contents)
+        )
         fields = with_the_rest(
             situation,
             file,
-            new_label(form["label"], Path(name).stem, taken, values),
+            new_label(form["label"], Path(name).stem, taken_labels, values),
             _kind_field(situation, is_raw=is_raw),
             replace(narrow_choices(form, values, situation.cluster, lab=False)["purpose"], rare=True),
             replace(form["extractable"], hidden=contents in ([Content.PUBLIC], [Content.CERTIFICATE])),
@@ -145,6 +154,7 @@ def import_key(situation: Situation) -> Layout:
 
 
 def _kind_field(situation: Situation, *, is_raw: bool) -> Field:
+    """Return the import's field `kind`: the key type for plain bytes, else which object to take from the file."""
     field = situation.form["kind"]
     if "kind" in situation.typed:
         return field
@@ -153,8 +163,8 @@ def _kind_field(situation: Situation, *, is_raw: bool) -> Field:
     return replace(field, label="Take", help="What to take from a file with several.", rare=True).choosing(_OBJECTS)
 
 
-def _contents(name: str) -> list[str] | None:
-    """Return what a file holds: nothing for plain bytes, and None if that is not known."""
+def _file_contents(name: str) -> list[str] | None:
+    """Return the kinds of object in a file: an empty list for plain bytes, and None if that is unknown."""
     try:
         path = Path(name).expanduser()
         if not path.is_file() or not 0 < path.stat().st_size <= _LARGEST_KEY_FILE:
@@ -164,7 +174,8 @@ def _contents(name: str) -> list[str] | None:
         return None
 
 
-def _holds(contents: list[str] | None) -> tuple[Mark, str] | None:
+def _contents_remark(contents: list[str] | None) -> tuple[Mark, str] | None:
+    """Return the remark below the file's field that says what the file contains."""
     if contents is None:
         return None
     if not contents:

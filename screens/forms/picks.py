@@ -1,4 +1,9 @@
-"""What can be picked in a field: client hosts, backups, AZs, clusters, and what the screen lists."""
+"""Supplies the lists from which a form's field can be picked: client hosts, backups, AZs, clusters, keys.
+
+A `Pick` is one entry, with the value for the command and a few words that explain it. `with_picks` adds the lists to a
+command's fields once, on a thread, before the form opens. The values come from the settings, from AWS, or from what the
+screen has listed.
+"""
 
 from __future__ import annotations
 
@@ -30,8 +35,9 @@ _KINDS: Mapping[str, ArgumentKind] = {
     "USER": ArgumentKind.USER,
     "ZONE": ArgumentKind.ZONE,
 }
-"""By what a field takes."""
+"""The kind of value by a field's `takes`, which is the completion or placeholder that its option declares."""
 _NEW_NAMES = (("client", "add", "host"), ("user", "create", "name"))
+"""The fields, each after its command's words, that accept a new name besides the listed ones."""
 LISTED = (ArgumentKind.HSM, ArgumentKind.KEY, ArgumentKind.TOKEN, ArgumentKind.USER)
 """The kinds whose values come from the screen."""
 
@@ -89,11 +95,13 @@ def _picks(situation: Situation, kind: ArgumentKind) -> tuple[Pick, ...]:
 def _region_picks(situation: Situation) -> tuple[Pick, ...]:
     """Return the other regions that the account has enabled, those of the same area first."""
     try:
-        here = situation.connection.account.region
-        regions = sorted(situation.connection.aws.regions(), key=lambda region: (region[:2] != here[:2], region))
+        current_region = situation.connection.account.region
+        regions = sorted(
+            situation.connection.aws.regions(), key=lambda region: (region[:2] != current_region[:2], region)
+        )
     except HsmctlError:
         return ()
-    return tuple(Pick(region) for region in regions if region != here)
+    return tuple(Pick(region) for region in regions if region != current_region)
 
 
 def host_picks(context: Context) -> tuple[Pick, ...]:
@@ -112,22 +120,22 @@ def zone_picks(cluster: Cluster) -> tuple[Pick, ...]:
 
 
 def subnet_pick(subnet: ClusterSubnet) -> Pick:
-    """Return a subnet with what people know it by."""
+    """Return a subnet as a choice, described by its AZ, name, address range and VPC."""
     facts = (subnet.zone, subnet.name, subnet.cidr, subnet.vpc_id)
     return Pick(subnet.subnet_id, meaning=" · ".join(filter(None, facts)))
 
 
 def backup_picks(situation: Situation) -> tuple[Pick, ...]:
     """Return the region's backups that fit the command, newest first. If AWS does not list them, an ID can be typed."""
-    fitting = BackupState.READY
+    wanted_state = BackupState.READY
     if situation.form.path == ("backup", "restore"):
-        fitting = BackupState.PENDING_DELETION
+        wanted_state = BackupState.PENDING_DELETION
     try:
         backups = situation.connection.aws.plane.backups()
     except HsmctlError:
         return ()
     newest_first = sorted(backups, key=lambda backup: str(backup.created), reverse=True)
-    return tuple(backup_pick(situation, backup) for backup in newest_first if backup.state is fitting)
+    return tuple(backup_pick(situation, backup) for backup in newest_first if backup.state is wanted_state)
 
 
 def backup_pick(situation: Situation, backup: Backup) -> Pick:

@@ -1,4 +1,9 @@
-"""The jobs that have a form of their own, by their command."""
+"""Chooses and assembles the form for a shell command.
+
+`JOBS` lists the commands that have a form of their own; a *job* is the function that lays such a form out (see
+`job.py`). Any other command gets a form generated from its options. `layout_for` then adds what all forms share: lists
+to pick from, fields for approvals and MFA, and lint warnings.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The form that accepts the findings on a key until a date, as waivers in the configuration."""
+"""The form with which the user accepts a key's lint findings until a date, on the Keys screen.
+
+Each accepted finding becomes a `Waiver` in the context's settings: a rule id, the keys that it covers, a reason and an
+end date. Audits then list the finding as accepted. Unlike most forms, this one runs no shell command.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +26,17 @@ from hsmctl.key.rules.lint_waivers import key_name
 
 _USUAL_TERM = timedelta(days=90)
 _LABEL = "label"
+"""The scope of a waiver for all keys with the same label."""
 _PLACE = "place"
+"""The scope of a waiver for all keys of the cluster or token."""
 
 
 def waiver_form(row: KeyRow, place_name: str, today: date) -> Form:
     """Return the form for the findings on a key; `place_name` is that of its cluster or token."""
     findings = {violation.rule.rule_id: violation.saw for violation in row.violations}
     boxes = (
-        Field(name=rule_id, kind=FieldKind.FLAG, label="Accept", help=capital(f"it {saw}"), suggested="yes")
-        for rule_id, saw in findings.items()
+        Field(name=rule_id, kind=FieldKind.FLAG, label="Accept", help=capital(f"it {description}"), suggested="yes")
+        for rule_id, description in findings.items()
     )
     scopes = [Pick(_PLACE, f"All keys of {place_name}")]
     if key_name(row.key):
@@ -43,14 +49,14 @@ def waiver_form(row: KeyRow, place_name: str, today: date) -> Form:
             help="After this day, the advice is shown again.",
             required=True,
             suggested=str(today + _USUAL_TERM),
-            check=partial(_wrong_with_end, today),
+            check=partial(_end_date_error, today),
         ),
         *boxes,
         Field(name="scope", label="For", help="A label counts in every cluster of the context.").choosing(scopes),
     )
-    about = "The key stays as it is, and audits list the finding as accepted."
+    introduction = "The key stays as it is, and audits list the finding as accepted."
     title = f"Accept the advice on {row.key.identity}"
-    return Form(path=("accept",), title=title, help=about, fields=fields, changes=False, plans=False)
+    return Form(path=("accept",), title=title, help=introduction, fields=fields, changes=False, plans=False)
 
 
 def typed_waivers(row: KeyRow, place: str, values: FieldValues, today: date) -> list[Waiver]:
@@ -63,26 +69,26 @@ def typed_waivers(row: KeyRow, place: str, values: FieldValues, today: date) -> 
     until = first(values, "until").strip()
     if not reason:
         raise UsageError("Reason", "a value is required")
-    if complaint := _wrong_with_end(today, until):
+    if complaint := _end_date_error(today, until):
         raise UsageError("Until", complaint)
     waivers = []
     for violation in row.violations:
-        about = place
+        covered_keys = place
         if first(values, "scope") == _LABEL:
-            about = glob.escape(key_name(violation.key))
+            covered_keys = glob.escape(key_name(violation.key))
         if first(values, violation.rule.rule_id):
             rule_id = violation.rule.rule_id
-            waivers.append(Waiver(rule=rule_id, about=about, reason=reason, until=date.fromisoformat(until)))
+            waivers.append(Waiver(rule=rule_id, about=covered_keys, reason=reason, until=date.fromisoformat(until)))
     if not waivers:
         raise UsageError("Accept", "tick at least one finding")
     return list(dict.fromkeys(waivers))
 
 
 def add_waivers(connection: Connection, path: Path, waivers: Sequence[Waiver]) -> bool:
-    """Use the waivers from now on. Returns whether they were saved, which needs a context of the file.
+    """Apply the waivers from now on, and return whether they were also saved.
 
-    Raises:
-        HsmctlError: the file cannot be changed.
+    They are saved only if the configuration file `path` has the context. Raises HsmctlError if that file cannot be
+    changed.
     """
     context = connection.context
     if not is_saved(context, path):
@@ -98,7 +104,8 @@ def add_waivers(connection: Connection, path: Path, waivers: Sequence[Waiver]) -
     return True
 
 
-def _wrong_with_end(today: date, text: str) -> str:
+def _end_date_error(today: date, text: str) -> str:
+    """Return what is wrong with the typed end date, or an empty string if it is valid."""
     try:
         end = date.fromisoformat(text)
     except ValueError:

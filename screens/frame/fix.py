@@ -1,9 +1,9 @@
 """Carries out the key `f`, which opens the suggested next step for a problem.
 
 Rules state that step as a `Fix`: a shell command, a sentence, or both. `fix_action` translates it into a `FixAction`,
-usually a `:` line that opens a screen or a filled-in form, and `open_fix` runs that. A step that the UI cannot run,
-such as an `aws` command, is shown and copied to the clipboard. `OWN_WAYS` maps the shell commands for which the UI has
-a command of its own instead of a form.
+usually a `:` line that opens a screen or a filled-in form, and `open_fix` runs that. For a few shell commands, such as
+`sync check`, the UI has a command of its own instead of a form. A step that the UI cannot run, such as an `aws`
+command, is shown and copied to the clipboard.
 """
 
 from __future__ import annotations

@@ -78,7 +78,10 @@ class Reloader:
         self._has_new_alarm = False
 
     def _notice_denial(self) -> None:
-        """Ask AWS when the screen is first refused or accepted again: all screens share the credentials."""
+        """Refresh the shared data when this screen's access is denied or restored.
+
+        All screens use the same credentials, so the change concerns them too.
+        """
         is_denied = any(isinstance(error, Denied) for error in self._screen.read_errors)
         if is_denied != self._was_denied:
             self._was_denied = is_denied

@@ -1,4 +1,12 @@
-"""The app as its screens know it: the sessions, how they are refreshed, and the preferences."""
+"""`SessionApp`, the part of the Textual app that screens may call: sessions, refreshing and preferences.
+
+It holds one `ContextSession` for each open context and region, starts their reads and checks as workers, and publishes
+each new `FleetState` snapshot through the signal `changed`. It imports no screen, which avoids an import cycle;
+`HsmctlApp` in `app.py` adds the screens and implements the abstract methods.
+
+To *look* is to read the clusters from AWS, and whatever else is due. A *check* compares the keys of a cluster's HSMs or
+of a context's tokens.
+"""
 
 from __future__ import annotations
 
@@ -34,10 +42,11 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
 
 LAB_EVERY = 15.0
+"""Seconds between two refreshes in the lab."""
 AWS_EVERY = 25.0
-"""Seconds between two refreshes. With the time for an answer, no state gets older than 30 s."""
+"""Seconds between two refreshes on AWS. With the time for an answer, no state gets older than 30 s."""
 KEPT_BY_STOP = frozenset({"operation", "memory"})
-"""Groups of workers that `:stop` does not cancel."""
+"""The worker groups that `:stop` does not cancel: running changes, and the saving of preferences."""
 
 
 class SessionApp(BaseApp[None]):
@@ -116,9 +125,9 @@ class SessionApp(BaseApp[None]):
             return self.sessions.fleet.cluster(self._cluster_id)
         return None
 
-    def key_of(self, name: str, declared: str) -> str:
+    def key_of(self, name: str, default_keys: str) -> str:
         """Return the keys of a command: the configured ones, or its default."""
-        return self._keys.get(name, declared)
+        return self._keys.get(name, default_keys)
 
     def start_timer(self) -> None:
         """Start to refresh at the interval, or restart."""
@@ -135,27 +144,27 @@ class SessionApp(BaseApp[None]):
         self.update_header()
 
     def look(self, *, afresh: bool = False) -> None:
-        """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
+        """Read the clusters again in the background. `afresh` also reads the status, even if it is not due."""
         self._start(partial(self._look, afresh=afresh), "look")
 
     def refresh_unasked(self) -> None:
-        """Read what is due, and run the checks that are due."""
+        """Do the automatic refresh: read the data and start the checks that are due."""
         self.look()
-        shown = self.last_cluster
+        shown_cluster = self.last_cluster
         clusters = self.sessions.fleet.clusters or ()
         if len(clusters) == 1:
-            shown = clusters[0]
+            shown_cluster = clusters[0]
         for session in self.sessions.members:
-            is_its_cluster = shown is not None and self.sessions.of(shown) is session
-            for cluster in session.due_unasked(shown if is_its_cluster else None):
+            is_its_cluster = shown_cluster is not None and self.sessions.of(shown_cluster) is session
+            for cluster in session.due_unasked(shown_cluster if is_its_cluster else None):
                 self._start(partial(session.check_everything, cluster), "check")
 
     def on_app_blur(self) -> None:
-        """Read less while nobody looks."""
+        """Read less often while the terminal does not have the focus."""
         self._note_focus(has_focus=False)
 
     def on_app_focus(self) -> None:
-        """Catch up on what has become old meanwhile."""
+        """Refresh at once when the terminal gets the focus back, unless refreshing is paused."""
         was_away = not self.sessions.members[0].has_focus
         self._note_focus(has_focus=True)
         if was_away and self.every:
@@ -182,7 +191,7 @@ class SessionApp(BaseApp[None]):
         super().notify(message, **options)
 
     def name_skipped_hosts(self) -> None:
-        """Say which client host was used instead of a broken one, and read the problem that was stored for that."""
+        """Tell the user that a broken client host was skipped, and refresh so that its stored problem shows."""
         for session in self.sessions.members:
             for notice in session.connection.skip_notices.take():
                 self.notify(notice, title="Skipped a client host", severity="warning", markup=False, timeout=15)
@@ -209,7 +218,7 @@ class SessionApp(BaseApp[None]):
         self._start(partial(self._look_at, session, afresh=True), "look")
 
     def check_without_prompt(self, cluster: Cluster) -> None:
-        """Do the same as `check_everything`, but leave out the sync check if a password would have to be typed."""
+        """Run `check_everything`, but leave out the sync check if a password would have to be typed."""
         session = self.sessions.of(cluster) or self.session
         if session.would_ask_password(cluster):
             self._start(partial(session.check_hosts, cluster), "check")
@@ -244,10 +253,10 @@ class SessionApp(BaseApp[None]):
     def action_every(self, typed: str = "") -> None:
         """Set and save the refresh interval."""
         try:
-            seconds = _interval_of(typed)
+            seconds = _parse_interval(typed)
         except ValueError:
-            why = f"{typed or 'empty text'} is not a number of seconds; use :every 30 or :every off"
-            self.notify(why, severity="warning", markup=False)
+            message = f"{typed or 'empty text'} is not a number of seconds; use :every 30 or :every off"
+            self.notify(message, severity="warning", markup=False)
             return
         self.refresh_every(seconds)
         context = self.sessions.members[0].connection.context.name
@@ -305,7 +314,7 @@ class SessionApp(BaseApp[None]):
         await asyncio.gather(session.refresh_status(afresh=afresh), session.read_unfinished())
 
 
-def _interval_of(typed: str) -> float:
+def _parse_interval(typed: str) -> float:
     """Return the seconds that were typed after `:every`; 0 means only by hand.
 
     Raises:

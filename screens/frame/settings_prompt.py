@@ -1,4 +1,8 @@
-"""Ask for the settings that a plan or an error advises, on top of its window."""
+"""Lets the user change an advised setting without leaving a form or a plan.
+
+If an error or a plan advises `hsmctl config set …`, its window offers ctrl+s. That opens a small form on top, whose
+values are saved in the configuration file, or kept until the UI quits if the file lacks the context.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class SettingsPrompt:
-    """What ^s does in the plans and forms of one context."""
+    """Offers and applies the advised settings of one context."""
 
     app: SessionApp
     connection: Connection
@@ -41,12 +45,12 @@ class SettingsPrompt:
         note = "They last until you quit: this context is not in the configuration file."
         if self.is_saved:
             note = f"They are saved in {self.app.config_file}."
-        window = FormWindow(settings_form(commands), {}, partial(self._make_settings, commands), note=note)
+        window = FormWindow(settings_form(commands), {}, partial(self._apply_settings, commands), note=note)
         answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         self.app.push_screen(window, answer.set_result)
         return isinstance(await answer, FormAnswer)
 
-    def _make_settings(self, commands: Sequence[Command], values: FieldValues) -> FormAnswer:
+    def _apply_settings(self, commands: Sequence[Command], values: FieldValues) -> FormAnswer:
         change = partial(set_advised, commands, values)
         if self.is_saved:
             save_settings(self.connection, self.app.config_file, partial(change, context=self.connection.context.name))

@@ -1,4 +1,8 @@
-"""Sort a table by name, hide its columns, and keep both in the preferences."""
+"""Carries out the commands that sort a table and hide its columns (`:sort`, `:turn` and `:hide`).
+
+The order and the hidden columns are saved in the preferences under the table's widget id, and restored when a screen is
+mounted.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +24,10 @@ def restore(table: Table[Any], app: SessionApp) -> None:
     name = str(table.id)
     table.rows.order = SortOrder.parse(app.preferences.orders.get(name, ""))
     table.hidden = frozenset(app.preferences.hidden.get(name, ()))
-    table.on_arranged = partial(_remember, app)
+    table.on_arranged = partial(_save_arrangement, app)
 
 
-def _remember(app: SessionApp, table: Table[Any]) -> None:
+def _save_arrangement(app: SessionApp, table: Table[Any]) -> None:
     name = str(table.id)
     preferences = app.preferences
     orders = {**preferences.orders, name: str(table.rows.order or "")}
@@ -49,11 +53,11 @@ async def sort(table: Table[Any], name: str) -> None:
 
 def _next_order(names: list[str], order: SortOrder | None) -> SortOrder | None:
     """Return the order by the next column; None after the last one."""
-    following = names
+    remaining_names = names
     if order and order.column in names:
-        following = names[names.index(order.column) + 1 :]
-    if following:
-        return SortOrder(following[0])
+        remaining_names = names[names.index(order.column) + 1 :]
+    if remaining_names:
+        return SortOrder(remaining_names[0])
     return None
 
 

@@ -1,4 +1,9 @@
-"""Find a typed command among those of all screens and of the shell, and explain why one cannot be used now."""
+"""Resolves a typed `:` line to a command, and explains why a command cannot be used now.
+
+A line can name a command of the current screen, of another screen, or any shell command of hsmctl, even pasted with
+`hsmctl` in front. For a shell command that no screen declares, `read_line` creates a `UiCommand` that opens its form.
+`why_unavailable` and `why_refused` word the reason for menus and warnings.
+"""
 
 from __future__ import annotations
 
@@ -28,19 +33,21 @@ OWN_WAYS: Mapping[str, UiCommand] = {
     "backup list": command_list.BACKUPS,
     "operation resume": command_list.RESUME,
 }
-"""The shell commands that the UI also does in a way of its own."""
+"""The UI's own command for each shell command that it can carry out without a form."""
 _SHELL_ONLY = re.compile(
     r"ui|completion|key (bench|ssh-agent)|sync watch|metrics serve|config (use-context|set|unset|setup)"
     r"|lab (up|down|reset|logs|env)"
 )
-"""Commands that do not end, that ask at the terminal, or that take away what the UI is showing."""
+"""Matches the shell commands that the UI refuses. They never end, prompt at the terminal, or remove what the UI is
+showing."""
 _BEFORE_NOUN = re.compile(r"(?:(?:--lab|(?:-c|--context|--region|--profile)[ =]\S+) +)*")
+"""Matches the global options at the start of a pasted command line."""
 
 
 def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     """Return the command with this name, also in the plural, or the only one that begins with it."""
     for spelling in (name, name.removesuffix("s")):
-        if command := _find_command(spelling, commands):
+        if command := _find_exact_command(spelling, commands):
             return command
     candidates = [command for command in commands if name and command.name.startswith(name)]
     if len(candidates) == 1:
@@ -48,21 +55,22 @@ def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     return None
 
 
-def _find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
+def _find_exact_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     return next((command for command in commands if name in (command.name, *command.aliases)), None)
 
 
 def reachable_commands(own_commands: Sequence[UiCommand], screen: CommandTarget) -> tuple[UiCommand, ...]:
-    """Return a screen's commands, then those of other screens that have other names.
+    """Return a screen's own commands, then those of other screens whose names are not taken yet.
 
-    `:sign`, `:verify` and `:csr` mean the steps of the initialization only while the cluster needs one.
+    `:sign`, `:verify` and `:csr` mean steps of the initialization only while the cluster needs one; otherwise they mean
+    the key commands.
     """
-    steps = [(noun, command) for noun, command in commands_by_screen() if noun == "ceremony"]
-    others = [(noun, command) for noun, command in commands_by_screen() if noun != "ceremony"]
+    initialization_commands = [(noun, command) for noun, command in commands_by_screen() if noun == "ceremony"]
+    other_commands = [(noun, command) for noun, command in commands_by_screen() if noun != "ceremony"]
     if needs_initialization(screen):
-        by_precedence = steps + others
+        by_precedence = initialization_commands + other_commands
     else:
-        by_precedence = others + steps
+        by_precedence = other_commands + initialization_commands
     by_name = {command.name: command for command in own_commands}
     for noun, command in by_precedence:
         if noun == "lab":
@@ -78,7 +86,10 @@ def screen_of(name: str) -> str:
 
 
 def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarget) -> tuple[UiCommand | None, str]:
-    """Return the command of a `:` line and its arguments. Every shell command counts too: `cluster scale --to 8`."""
+    """Return the command that a `:` line names, or None, and its arguments.
+
+    Shell commands count too, as in `cluster scale --to 8`.
+    """
     line = line.strip().removeprefix("hsmctl ").strip()
     context_options = ""
     if match := _BEFORE_NOUN.match(line):
@@ -86,14 +97,14 @@ def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarge
     name, _, arguments = line.removeprefix(context_options).partition(" ")
     commands = reachable_commands(own_commands, screen)
     arguments = arguments.strip()
-    exact = _find_command(name, commands)
+    exact_match = _find_exact_command(name, commands)
     words = [name, *arguments.split()]
-    if exact and not exact.takes and arguments.startswith("-"):  # such as `check --via login`
-        path = next((path for path, command in OWN_WAYS.items() if command.name == exact.name), name)
+    if exact_match and not exact_match.takes and arguments.startswith("-"):  # such as `check --via login`
+        path = next((path for path, command in OWN_WAYS.items() if command.name == exact_match.name), name)
         words = path.split()
         arguments = f"{path.partition(' ')[2]} {arguments}"
     usable = [command for command in own_commands if command.runs(screen)]
-    ui_command = exact or find_command(name, usable) or find_command(name, commands)
+    ui_command = exact_match or find_command(name, usable) or find_command(name, commands)
     if ui_command and not arguments:
         return ui_command, arguments
     shell_command = _shell_command(words, commands)
@@ -101,7 +112,7 @@ def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarge
         return ui_command, arguments
     verb_count = len(shell_command.form) - 1
     has_options = any(word.startswith("-") for word in arguments.split())
-    if exact and verb_count == 0 and not has_options:  # both have this name, and only options tell them apart
+    if exact_match and verb_count == 0 and not has_options:  # both have this name, and only options tell them apart
         return ui_command, arguments
     after_verbs = "".join(arguments.split(maxsplit=verb_count)[verb_count:])
     if shell_command.form == ("operation", "resume"):
@@ -133,7 +144,7 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
     name = " ".join(path)
     available: Callable[[CommandTarget], bool]
     if is_shell_only(name):
-        available = _in_shell
+        available = _never_available
     elif path[0] == "lab":
         available = in_lab
     else:
@@ -142,7 +153,8 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
     return UiCommand(name=name, help=form.help, form=path, changes=changes, available=available)
 
 
-def _in_shell(_: CommandTarget) -> bool:
+def _never_available(_: CommandTarget) -> bool:
+    """Return False; the availability test of a command that works only in a shell."""
     return False
 
 
@@ -152,7 +164,7 @@ def why_unavailable(command: UiCommand, screen: CommandTarget) -> str:
         return ""
     if command.available(screen):
         return "the context is read-only"
-    if command.available is _in_shell:
+    if command.available is _never_available:
         return "run it in a shell"
     if command.available is in_lab:
         return "only in the lab"
@@ -170,11 +182,11 @@ def why_unavailable(command: UiCommand, screen: CommandTarget) -> str:
 
 def why_refused(command: UiCommand, screen: CommandTarget) -> str:
     """Return why a command cannot be used now, as a sentence; empty if it can."""
-    why = why_unavailable(command, screen)
-    if not why:
+    reason = why_unavailable(command, screen)
+    if not reason:
         return ""
     if command.noun:
-        return f"{command.title} cannot be shown: {why}"
+        return f"{command.title} cannot be shown: {reason}"
     if command.available(screen):
-        return f"{command.name} changes something; {why}"
-    return f"{command.name} is not possible; {why}"
+        return f"{command.name} changes something; {reason}"
+    return f"{command.name} is not possible; {reason}"

@@ -1,4 +1,8 @@
-"""Show one panel of a screen at full size."""
+"""Carries out the key `z`, which shows one panel of a screen at full size.
+
+Each further press moves on to the next panel, and after the last one the normal layout returns. This uses Textual's
+`Screen.maximized`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ class Zoom:
 
     def __init__(self, screen: Screen[None]) -> None:
         self._screen = screen
-        self._waiting: list[Panel] = []
+        self._remaining_panels: list[Panel] = []
         """The panels that come after the one that is shown."""
         self._focused: Widget | None = None
         """What had the focus before."""
@@ -28,13 +32,13 @@ class Zoom:
         if not self.is_on:
             panels = list(screen.query(Panel))
             start = next((index for index, panel in enumerate(panels) if panel.has_class("-focused")), 0)
-            self._waiting = [*panels[start:], *panels[:start]]
+            self._remaining_panels = [*panels[start:], *panels[:start]]
             self._focused = screen.focused
-        self._waiting = list(filter(_is_displayed, self._waiting))
-        if not self._waiting:
+        self._remaining_panels = list(filter(_is_displayed, self._remaining_panels))
+        if not self._remaining_panels:
             self.end()
             return
-        panel = self._waiting.pop(0)
+        panel = self._remaining_panels.pop(0)
         screen.maximized = panel
         screen.set_focus(next((widget for widget in panel.query(Widget) if widget.focusable), None))
 
@@ -46,7 +50,7 @@ class Zoom:
                 self._screen.set_focus(self._focused, scroll_visible=False)
 
     def end_if_gone(self) -> None:
-        """Show all panels if the large one has nothing to show any more, such as that of solved problems."""
+        """End the zoom if the enlarged panel was hidden, as that of problems is once they are solved."""
         panel = self._screen.maximized
         if panel is not None and not _is_displayed(panel):
             self.end()

@@ -104,9 +104,7 @@ class KnownFacts:
         """Return the fleet with the status of each cluster. `running_ids` are operations that are not interrupted."""
         for cluster in fleet.clusters or ():
             facts = self._read.get(cluster.cluster_id)
-            if (
-                facts and _has_active_service(cluster) and not _has_active_service(facts.cluster)
-            ):  # it had no backups or metrics then
+            if facts and _is_serving(cluster) and not _is_serving(facts.cluster):  # it had no backups or metrics then
                 del self._read[cluster.cluster_id]
         self._judged = {
             cluster.cluster_id: self._cluster_status(cluster, fleet, context, now, running_ids)
@@ -194,7 +192,8 @@ def _was_missed(problem: Problem, check: SyncCheck) -> bool:
     return problem.topic is StatusTopic.KEYS and not (check.judgement and check.judgement.problems)
 
 
-def _has_active_service(cluster: Cluster) -> bool:
+def _is_serving(cluster: Cluster) -> bool:
+    """Return whether the cluster is in service and has an active HSM."""
     return cluster.state.in_service and bool(cluster.active_hsms)
 
 
