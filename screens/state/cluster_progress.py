@@ -13,8 +13,6 @@ from datetime import datetime, timedelta
 from enum import IntEnum
 from functools import cached_property
 
-from hsmctl.screens.state.step_counter import is_restore
-
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
@@ -77,6 +75,11 @@ _STAGE_BY_PLAN_GROUP = {
     "More HSMs": Stage.MORE_HSMS,
     "Sync check": Stage.MORE_HSMS,
 }
+
+
+def is_restore(plan: Plan) -> bool:
+    """Return whether a `cluster up` creates its cluster from a backup."""
+    return any(step.inputs.get("source_backup") for step in plan.steps)
 
 
 def stage_by_step(plan: Plan) -> dict[int, Stage]:

@@ -20,14 +20,17 @@ def has_phases(plan: Plan) -> bool:
     return plan.noun == "cluster up" and len(plan_rows(plan.steps)) > _MOST_UNFOLDED
 
 
-def is_restore(plan: Plan) -> bool:
-    """Return whether the plan is a `cluster up` that creates its cluster from a backup."""
-    return plan.noun == "cluster up" and any(step.inputs.get("source_backup") for step in plan.steps)
+def _is_numbered_by_phase(plan: Plan) -> bool:
+    if plan.noun != "cluster up":
+        return False
+    from hsmctl.screens.state.cluster_progress import is_restore  # the first frame does not need it
+
+    return has_phases(plan) or is_restore(plan)
 
 
 def numbered_rows(plan: Plan) -> list[PlanRow]:
     """Return the rows of a plan, numbered without gaps. The rows of a phase share its number, as in the wizard."""
-    if not (has_phases(plan) or is_restore(plan)):
+    if not _is_numbered_by_phase(plan):
         return plan_rows(plan.steps)
     return [row for rows in rows_by_phase(plan).values() for row in rows]
 
