@@ -1,4 +1,8 @@
-"""Draw a screen without a terminal, for documents and tickets: open it, wait for its data, export it as SVG."""
+"""Draws a screen of the UI as SVG without a terminal, for documents and tickets.
+
+`screenshot` in `__init__.py` calls `draw_screen`, which runs the app headless with Textual's test pilot, opens the
+screen, presses keys, and waits for the data after each step.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +28,13 @@ WAIT_SECONDS = 60.0
 _POLL_SECONDS = 0.02
 _MODIFIERS = re.compile(r"^(?:(?:ctrl|shift|alt|super)\+)+")
 _PAUSE = re.compile(r"wait:[0-9]+(?:\.[0-9]+)?")
-"""Textual takes this as a pause in milliseconds."""
+"""Matches `wait:N`, which Textual's pilot takes as a pause of N milliseconds instead of a key."""
 
 
 async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Sequence[str]) -> str:
-    """Open the screen, press these keys, and return the picture.
+    """Open the screen that `line` names, press `keys`, and return the picture as SVG.
 
-    Raises:
-        UsageError: there is no such screen or key.
+    Raises UsageError if there is no such screen or key.
     """
     for key in keys:
         if not _is_key(key):
@@ -42,7 +45,7 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
         session.has_focus = False  # a picture that takes long starts no login by itself
     async with app.run_test(size=size) as pilot:
         await _wait_for_data(app, pilot)
-        await _open(app, line)
+        await _open_screen(app, line)
         await _wait_for_data(app, pilot)
         for key in keys:
             if app.key_queue.skipped_form and key in ("ctrl+j", "enter"):
@@ -55,7 +58,7 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
 
 
 def _is_key(key: str) -> bool:
-    """Return whether Textual knows the name; it would press any other without an effect."""
+    """Return whether Textual knows this key name. It would silently ignore an unknown one."""
     name = _MODIFIERS.sub("", key)
     if len(name) == 1 or {key, name} & {known.value for known in Keys} or _PAUSE.fullmatch(key):
         return True
@@ -63,7 +66,8 @@ def _is_key(key: str) -> bool:
     return name.islower() and character is not None and character.isprintable()
 
 
-async def _open(app: HsmctlApp, line: str) -> None:
+async def _open_screen(app: HsmctlApp, line: str) -> None:
+    """Run `line` as if it had been typed after `:`."""
     screen = app.screen
     name, _, argument = line.partition(" ")
     command = None
@@ -88,7 +92,10 @@ async def _wait_for_data(app: HsmctlApp, pilot: Pilot[None]) -> None:
 
 
 async def _wait_for_workers(app: HsmctlApp) -> None:
-    """Wait until no worker runs. Textual's own wait raises if one is cancelled, as a read is by a newer one."""
+    """Wait until no worker runs.
+
+    Textual's own wait raises if a worker is cancelled, which happens whenever a newer read replaces an older one.
+    """
     while _is_busy(app):  # noqa: ASYNC110 - Textual has no event for this
         await asyncio.sleep(_POLL_SECONDS)
 
