@@ -1,9 +1,10 @@
-"""The form of a job: which fields of a command it shows, under which labels, and what it offers in them.
+"""What is needed to write a form of its own for a shell command: which fields it shows, and what it offers in them.
 
-A job is a function from the `Situation` to a `Layout`, listed in `registry.py` under its command. It runs once, on a
-thread, so it may ask AWS or a token. Its layout runs after every key and must not wait for anything:
+A *job* is the function that defines such a form, and is listed in `registry.py` under its command. It takes the
+`FormSituation` and returns a `Layout`, a function that builds the form from the current values. The job runs once, on a
+thread, so it may ask AWS or a token. Its layout runs after every key press and must not wait for anything:
 
-    def sign(situation: Situation) -> Layout:
+    def sign(situation: FormSituation) -> Layout:
         form = situation.form
 
         def layout(values: FieldValues) -> Form:
@@ -13,8 +14,8 @@ thread, so it may ask AWS or a token. Its layout runs after every key and must n
 
         return layout
 
-Every layout of a job has the same fields in the same order; one that does not fit the others is `hidden`. A field that
-the job leaves out is not asked, and has the value that the screen filled in, if any.
+A layout must always return the same fields in the same order, and marks as `hidden` one that does not apply to the
+current values. A field that the job leaves out is not asked for, and keeps the value that the screen filled in, if any.
 """
 
 from __future__ import annotations
