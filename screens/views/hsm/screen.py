@@ -342,7 +342,7 @@ class HsmScreen(ClusterBaseScreen):
             return finished_repair_lines(repair, room)
         if self.hsm is None:  # its repair may go on
             return problem_lines(self.cluster_problems()[:1], room.width)
-        facts = [fact for fact in hsm_facts(self.hsm) if fact[0] not in ("ID", "state", "type", "zone")]
+        facts = [fact for fact in hsm_facts(self.hsm) if fact[0] != "ID"]
         facts += [("VPC", self.cluster.vpc_id), ("security group", self.cluster.security_group)]
         lines = list(hsm_findings(self.cluster, self._hsm_id, self.fleet, room.width, self.runnable))
         if isinstance(self._history, HsmHistory):
