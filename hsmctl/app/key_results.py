@@ -126,7 +126,7 @@ def _summarize_written_file(document: object) -> ResultSummary | None:
         facts.append(("Size", counted(document.bytes, "byte")))
     else:
         facts += [("Algorithm", document.algorithm.upper()), ("Size", counted(document.bytes, "byte"))]
-    if public_text and not document.written_to:
-        return ResultSummary(headline="Ready to copy or save", facts=facts, document=public_text)
+    if not document.written_to:
+        return ResultSummary(headline="Ready to copy or save", facts=facts, document=public_text or "")
     path = Path(document.written_to).absolute()
     return ResultSummary(headline=f"Saved {path.name}", facts=(*facts, ("Folder", str(path.parent))))

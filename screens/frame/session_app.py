@@ -184,7 +184,7 @@ class SessionApp(BaseApp[None]):
         """Show an error and its next step for a moment."""
         self.notify(error_text(error), severity="error", markup=False)
 
-    def notify(self, message: str, **options: Any) -> None:  # type: ignore[override]  # noqa: ANN401 - Textual's
+    def notify(self, message: str, **options: Any) -> None:  # noqa: ANN401 - Textual's
         """Show a toast. A command in it that has no context yet gets that of the current screen."""
         if isinstance(message, Advice):
             message = for_shell(message, self.session.connection.context)

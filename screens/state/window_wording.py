@@ -95,7 +95,7 @@ class WindowWording:
 
     def missing_fields(self, advice: Iterable[str]) -> list[Field]:
         """Return the fields that these texts name and the form lacks. The cluster of a form cannot be changed."""
-        named_options = set()
+        named_options: set[str] = set()
         for text in advice:
             for part in parts_of(text):
                 if isinstance(part, Command) and self._is_repeated(part):

@@ -23,7 +23,7 @@ def answer_lines(answer: FormAnswer, width: int) -> list[Spans]:
     summary = answer.summary
     if summary is None:
         return list(_colour_leading_symbols(answer.lines))
-    blocks = [
+    blocks: list[list[Spans]] = [
         list(_headline_lines(summary, width)),
         list(_fact_lines(summary, width)),
         *([*_headline_lines(finding, width), *_fact_lines(finding, width)] for finding in summary.findings),
