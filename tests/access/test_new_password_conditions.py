@@ -154,7 +154,7 @@ def test_a_promotion_does_not_copy_the_old_password_twice(vault, promotion):
 
 def test_a_repeated_promotion_does_not_keep_the_new_password_as_the_old_one(vault, promotion):
     vault.storage(USER).replace(NEW)
-    promote(vault, promotion, {})
+    promote(vault, promotion, {FINGERPRINT: fingerprint(NEW)})
     assert copies(vault) == []
 
 
@@ -270,7 +270,8 @@ def test_a_pending_password_that_was_never_set_is_not_copied(vault):
     assert len(copies(vault)) == 1
 
 
-def test_a_pending_password_that_is_in_place_too_is_no_unfinished_change(vault):
+def test_a_pending_password_that_is_in_place_too_is_no_unfinished_change(tmp_path):
+    vault = Vault(tmp_path, "file")
     vault.change(USER)
     vault.storage(USER).pending().put(vault.password(USER))
     assert vault.connect().use(PasswordRotation).setting_of_pending(vault.storage(USER)) is None
